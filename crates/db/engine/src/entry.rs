@@ -7,7 +7,7 @@
 //! With a young record's four-byte header that is 7 bytes beside key and value.
 
 use kv_core::layout::{header_len, put_header, split_value};
-use kv_core::{Kind, Meta, Patch};
+use kv_core::{Kind, Meta, Patch, Splice};
 
 /// Changed since the last cut, in an epoch of even number; odd epochs use the next bit.
 pub(crate) const DIRTY_EVEN: u8 = 1;
@@ -21,6 +21,10 @@ pub(crate) const ON_DISK: u8 = 8;
 const DIRTY: u8 = DIRTY_EVEN | DIRTY_ODD;
 /// The bytes before the key.
 const FRONT: usize = 3;
+
+const CACHE_LINE_BYTES: usize = 64;
+/// The cache lines of an ordinary page and its key.
+const PAGE_LINES_MAX: usize = 17;
 
 /// What an entry costs beside its own bytes: its place in a hash table that is half to
 /// seven eighths full, and the allocator's rounding.
@@ -90,6 +94,22 @@ impl Entry {
         put_header(&mut &mut *header, meta);
         patch.write(value);
         true
+    }
+
+    /// Edits the value, which has `value_len` bytes.
+    #[inline]
+    pub(crate) fn splice(&mut self, value_len: usize, splice: &Splice<'_>) {
+        let mut bytes = std::mem::take(&mut self.0).into_vec();
+        let offset = bytes.len() - value_len;
+        splice.apply(&mut bytes, offset);
+        self.0 = bytes.into_boxed_slice();
+    }
+
+    /// Reads a byte of each cache line of a page, so that the waits for them overlap.
+    #[inline]
+    pub(crate) fn warm_page(&self) {
+        let lines = self.0.chunks(CACHE_LINE_BYTES).take(PAGE_LINES_MAX);
+        std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
     }
 
     /// Truncates the bytes or pads them with zeros.

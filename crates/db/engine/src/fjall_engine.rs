@@ -38,6 +38,9 @@ const REFERENCED_COUNT: usize = 1 << 20;
 const READ_SPINS: usize = 1_000;
 /// How often the applier looks whether a checkpoint waits for it.
 const LOCK_PERIOD: Duration = Duration::from_millis(10);
+/// The commands of a chunk that ends in a run on one collection. The longer the run, the fewer
+/// pages each command copies, and the longer readers wait: here for about 0.1 ms.
+const RUN_COMMANDS_MAX: usize = 128;
 /// Slots that an apply looks through for something to evict.
 const EVICT_SLOTS: usize = 64;
 
@@ -242,17 +245,25 @@ impl FjallEngine {
         let mut commands = self.begin(payload, changes)?;
         let wanted = replies.is_some();
         let mut chunk = Vec::with_capacity(WARM_COUNT);
-        let mut located = Vec::with_capacity(WARM_COUNT);
+        let mut located = Vec::<Option<Located<'_>>>::with_capacity(WARM_COUNT);
         let mut keys = Vec::with_capacity(WARM_COUNT);
         while !commands.is_empty() {
             // All that needs no lock first.
             chunk.clear();
             located.clear();
             keys.clear();
-            while chunk.len() < WARM_COUNT && !commands.is_empty() {
+            let mut count_max = WARM_COUNT;
+            while chunk.len() < count_max && !commands.is_empty() {
                 let command = Command::decode(&mut commands).map_err(EngineError::Entry)?;
-                let key = command.first_key().map(Located::new);
-                keys.extend(key.map(|key| key.place()));
+                let is_repeated = |it: &Located<'_>| {
+                    matches!(command, Command::Call(_)) && command.first_key() == Some(it.bytes)
+                };
+                let mut key = located.last().copied().flatten().filter(is_repeated);
+                count_max = RUN_COMMANDS_MAX;
+                if key.is_none() {
+                    (key, count_max) = (command.first_key().map(Located::new), WARM_COUNT);
+                    keys.extend(key.map(|key| key.place()));
+                }
                 if let (Command::Once(once), Some(key)) = (&command, key) {
                     keys.push((key.slot, hash_key(&answer_key(key.slot, once.name.bytes))));
                 }

@@ -109,6 +109,16 @@ impl Slots {
             .find(key.hash, |entry| entry.key() == key.bytes)
     }
 
+    /// [`Self::find`] for a page, which its reader is going to search. Its lines are requested
+    /// before its key is compared, so that all arrive together.
+    #[inline]
+    pub(crate) fn find_page(&self, key: Located<'_>) -> Option<&Entry> {
+        self.slot(key.slot).table(key.hash).find(key.hash, |entry| {
+            entry.warm_page();
+            entry.key() == key.bytes
+        })
+    }
+
     #[inline]
     pub(crate) fn find_mut(&mut self, key: Located<'_>) -> Option<&mut Entry> {
         self.slot_mut(key.slot)

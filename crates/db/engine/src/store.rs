@@ -10,12 +10,15 @@
 //! `images`, where the checkpoint finds it. When the checkpoint ends, no entry of the old parity is
 //! left.
 
+mod in_place;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kv_core::collections::is_reserved;
 use kv_core::database::Counts;
 use kv_core::layout::split_value;
-use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Table};
+use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, Table};
 
 use crate::disk::{Disk, Saved};
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
@@ -477,10 +480,12 @@ impl Table for Store {
 
     fn get(&mut self, key: Located<'_>) -> Result<Option<Record<'_>>, EngineError> {
         self.load(key)?;
-        let found = self
-            .recent_replies
-            .find(key.bytes)
-            .or_else(|| self.slots.find(key)?.value());
+        let found = match is_reserved(key.bytes) {
+            true => self.slots.find_page(key).and_then(Entry::value),
+            false => {
+                (self.recent_replies.find(key.bytes)).or_else(|| self.slots.find(key)?.value())
+            }
+        };
         Ok(found.map(|(meta, value)| Record { meta, value }))
     }
 
@@ -544,22 +549,11 @@ impl Table for Store {
     }
 
     fn patch(&mut self, key: Located<'_>, meta: Meta, patch: Patch<'_>) -> Result<(), EngineError> {
-        self.load(key)?;
-        self.keep_for_snapshot(key);
-        let (epoch, entry) = (self.epoch, self.slots.find_mut(key));
-        // The first write of an epoch copies, since a checkpoint may need the old image.
-        if let Some(entry) = entry.filter(|entry| entry.flags() & epoch != 0) {
-            let old_bytes = entry.memory_bytes();
-            if entry.patch(meta, patch) {
-                let growth = entry.memory_bytes() - old_bytes;
-                self.resident_bytes += growth;
-                self.dirty_bytes += growth;
-                self.data_bytes += growth;
-                return Ok(());
-            }
-        }
-        let value = patch.applied_to(self.get(key)?.map_or(&[], |record| record.value));
-        self.put(key, meta, &value)
+        self.patch_string(key, meta, patch)
+    }
+
+    fn splice(&mut self, key: Located<'_>, splice: &Splice<'_>) -> Result<(), EngineError> {
+        self.splice_page(key, splice)
     }
 
     #[inline]

@@ -2,7 +2,7 @@
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
-use kv_core::collections::{Call, Group, Op, Token, tokens};
+use kv_core::collections::{Call, Group, Op, Token, take_short_bulk, take_token, tokens};
 use kv_core::limits::COMMAND_KEYS_MAX;
 use kv_core::{Batch, ClusterTime, Command, Reply, Seen};
 use resp::{Encoder, Protocol, Request};
@@ -28,17 +28,21 @@ pub(crate) fn command<'a>(
     op: &'static Op,
     request: &Request<'a>,
 ) -> Result<Command<'a>, CommandError> {
+    let call = Call::new(op, request.iter().skip(1), seed(op, request)?);
+    Ok(Command::Call(call))
+}
+
+/// The seed of a request, unless it has too many arguments.
+fn seed(op: &Op, request: &Request<'_>) -> Result<u64, CommandError> {
     if request.len() > COMMAND_KEYS_MAX {
         return Err(CommandError::fixed(
             "ERR a command is limited to 1,048,576 arguments; split it",
         ));
     }
-    let seed = match op.is_random {
+    Ok(match op.is_random {
         true => CALLS.fetch_add(1, Ordering::Relaxed),
         false => 0,
-    };
-    let call = Call::new(op, request.iter().skip(1), seed);
-    Ok(Command::Call(call))
+    })
 }
 
 pub(crate) fn push(
@@ -46,7 +50,7 @@ pub(crate) fn push(
     request: &Request<'_>,
     batch: &mut Batch,
 ) -> Result<Shape, CommandError> {
-    batch.push(&command(op, request)?);
+    batch.push_call(op, request.iter().skip(1), seed(op, request)?);
     Ok(Shape::Plain)
 }
 
@@ -122,12 +126,18 @@ fn write_times_left(
 }
 
 /// Writes a [`Reply::Output`].
-pub(crate) fn write_output(output: &[u8], out: &mut Encoder<'_>) {
+pub(crate) fn write_output(mut output: &[u8], out: &mut Encoder<'_>) {
     let is_resp3 = out.protocol() == Protocol::Resp3;
     // Of each open group from the outermost that nests pairs: its elements left, and whether it does.
     let mut open: Vec<(usize, bool)> = Vec::new();
-    for token in tokens(output) {
+    loop {
         while open.pop_if(|(left, _)| *left == 0).is_some() {}
+        if open.is_empty() {
+            out.bulks(core::iter::from_fn(|| take_short_bulk(&mut output)));
+        }
+        let Some(token) = take_token(&mut output) else {
+            return;
+        };
         if let Some((left, nests)) = open.last_mut() {
             if *nests && left.is_multiple_of(2) {
                 out.array(2);

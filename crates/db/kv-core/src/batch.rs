@@ -21,11 +21,12 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::codec::fence::put_fence;
 use crate::codec::once::put_name;
 use crate::codec::transaction::put_compares;
+use crate::collections::{Call, Op};
 use crate::command::Command;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::lock::Fence;
 use crate::once::RequestName;
-use crate::opcode::TRANSACTION;
+use crate::opcode::{CALL, TRANSACTION};
 use crate::reply::Reply;
 use crate::time::Stamp;
 use crate::transaction::Compare;
@@ -125,6 +126,18 @@ impl Batch {
         self.count += 1;
     }
 
+    /// Adds the command that [`Call::new`] would make, without building it.
+    #[inline]
+    pub fn push_call<'a>(
+        &mut self,
+        op: &Op,
+        arguments: impl ExactSizeIterator<Item = &'a [u8]>,
+        seed: u64,
+    ) {
+        Call::encode_parts(&mut self.bytes, op, arguments, seed);
+        self.count += 1;
+    }
+
     /// Adds a transaction whose two lists are encoded already; they take part as one command.
     pub fn push_transaction(&mut self, compares: &[Compare<'_>], then: &Self, otherwise: &Self) {
         self.bytes.put_u8(TRANSACTION);
@@ -143,6 +156,18 @@ impl Batch {
             let before = rest;
             let command = Command::decode(&mut rest).ok()?;
             Some((command, &before[..before.len() - rest.len()]))
+        })
+    }
+
+    /// The commands that are not a [`Call`]. Decoding one takes an allocation.
+    pub fn each_except_calls(&self) -> impl Iterator<Item = Command<'_>> {
+        let mut rest = &self.bytes[..];
+        core::iter::from_fn(move || {
+            while let [CALL, tail @ ..] = rest {
+                rest = tail;
+                Call::skip(&mut rest).ok()?;
+            }
+            Command::decode(&mut rest).ok()
         })
     }
 

@@ -54,7 +54,7 @@ pub use self::failure::{Done, Failure, integer, is};
 pub use self::head::is_whole;
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::{Args, KeySpec, Op, Run};
-pub use self::output::{Group, Output, Token, tokens};
+pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};
 pub use self::pages::is_reserved;
 pub(crate) use self::run::run_length;
 use crate::value::Kind;

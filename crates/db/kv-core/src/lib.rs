@@ -107,7 +107,7 @@ pub use shards::{Part, Shift};
 pub use slot::{SLOT_COUNT, hash_slot};
 pub use slot_set::{NotSlots, SlotSet};
 pub use system::{SystemChange, SystemRecord, SystemRecords};
-pub use table::{Patch, Record, Table};
+pub use table::{Patch, Record, Splice, Table};
 pub use time::{ClusterTime, Stamp};
 pub use timekeeper::{ClockReport, Timekeeper};
 pub use transaction::{Compare, Operand, Relation, Transaction};

@@ -37,6 +37,11 @@ pub fn format_i64(number: i64) -> String {
 /// Refuses NaN, and a number that overflows or rounds to zero.
 #[must_use]
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
+    // Most scores are whole numbers, and up to 15 digits are exact.
+    if (1..=15).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
+        let digits = text.iter().map(|digit| u64::from(digit - b'0'));
+        return Some(digits.fold(0, |number, digit| number * 10 + digit) as f64);
+    }
     let (number, is_in_range) = parse_c_double(text)?;
     is_in_range.then_some(number)
 }

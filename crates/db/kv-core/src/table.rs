@@ -4,6 +4,8 @@
 //! records. An expired record may remain until [`Table::expire`] removes it, but the state machine
 //! calls that first for every entry, so commands never see one.
 
+use core::ops::Range;
+
 use crate::changes::Change;
 use crate::database::{self, Counts};
 use crate::effects::Effect;
@@ -47,6 +49,45 @@ impl Patch<'_> {
         value.resize(self.length, 0);
         self.write(&mut value);
         value
+    }
+}
+
+/// An edit of a collection's page.
+#[derive(Clone, Debug)]
+pub struct Splice<'a> {
+    /// The new first bytes.
+    pub front: [u8; 2],
+    /// The bytes that are removed. They lie within the page, behind the front.
+    pub range: Range<usize>,
+    /// The bytes that replace them.
+    pub bytes: &'a [u8],
+}
+
+impl Splice<'_> {
+    /// Edits the page that begins at `offset` and ends with the buffer. If that must grow, it gets
+    /// no spare capacity.
+    #[inline]
+    pub fn apply(&self, buffer: &mut Vec<u8>, offset: usize) {
+        let (start, old_end) = (offset + self.range.start, offset + self.range.end);
+        let (end, old_len) = (start + self.bytes.len(), buffer.len());
+        if end != old_end {
+            let len = old_len - old_end + end;
+            buffer.reserve_exact(len.saturating_sub(old_len));
+            buffer.resize(len.max(old_len), 0);
+            buffer.copy_within(old_end..old_len, end);
+            buffer.truncate(len);
+        }
+        buffer[start..end].copy_from_slice(self.bytes);
+        buffer[offset..][..self.front.len()].copy_from_slice(&self.front);
+    }
+
+    /// An edited copy of a page.
+    #[must_use]
+    pub fn applied_to(&self, old: &[u8]) -> Vec<u8> {
+        let mut page = Vec::with_capacity(old.len() + self.bytes.len());
+        page.extend_from_slice(old);
+        self.apply(&mut page, 0);
+        page
     }
 }
 
@@ -161,6 +202,19 @@ pub trait Table {
     ) -> Result<(), Self::Error> {
         let value = patch.applied_to(self.get(key)?.map_or(&[], |record| record.value));
         self.put(key, meta, &value)
+    }
+
+    /// Edits an existing page, in place if the table can.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read or written.
+    fn splice(&mut self, key: Self::Key<'_>, splice: &Splice<'_>) -> Result<(), Self::Error> {
+        let Some(Record { meta, value }) = self.get(key)? else {
+            return Ok(());
+        };
+        let page = splice.applied_to(value);
+        self.put(key, meta, &page)
     }
 
     /// Writes a string without deadline whatever was there before: what most commands do,

@@ -41,6 +41,7 @@ pub enum DecodeError {
 }
 
 /// `put_u8` is not inlined, and would call `memcpy` for each byte.
+#[inline]
 pub(crate) fn put_number(buf: &mut BytesMut, mut number: u64) {
     while number >= 0x80 {
         buf.extend_from_slice(&[0x80 | number.to_le_bytes()[0] & 0x7f]);
@@ -49,6 +50,7 @@ pub(crate) fn put_number(buf: &mut BytesMut, mut number: u64) {
     buf.extend_from_slice(&[number.to_le_bytes()[0]]);
 }
 
+#[inline]
 pub(crate) fn put_string(buf: &mut BytesMut, bytes: &[u8]) {
     put_number(buf, bytes.len() as u64);
     buf.extend_from_slice(bytes);

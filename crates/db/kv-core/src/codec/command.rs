@@ -8,8 +8,9 @@ use super::read::{put_read, take_read};
 use super::restore::{put_restore, take_restore};
 use super::shards::{put_part, put_shift, take_part, take_shift};
 use super::transaction::{put_transaction, take_transaction};
+use crate::collections::Call;
 use crate::command::{Command, Put};
-use crate::opcode::{FENCED, ONCE, PART, READ, RESTORE, SHIFT, SYSTEM, TRANSACTION};
+use crate::opcode::{CALL, FENCED, ONCE, PART, READ, RESTORE, SHIFT, SYSTEM, TRANSACTION};
 use crate::system::{put_change, take_change};
 use crate::types;
 use crate::types::strings::{SET, encode_put};
@@ -59,6 +60,9 @@ impl<'a> Command<'a> {
             let key = take_key(input)?;
             let value = take_value(input)?;
             return Ok(Self::Put(Put::new(key, value)));
+        }
+        if opcode == CALL {
+            return Call::decode(input).map(Self::Call);
         }
         Self::decode_other(opcode, input)
     }

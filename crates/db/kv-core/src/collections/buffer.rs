@@ -1,8 +1,11 @@
 //! The pages that a command has loaded for writing, written or removed.
 
+use core::ops::Range;
+
 use hashbrown::HashTable;
 
 use super::node::Node;
+use crate::table::Splice;
 
 /// The hash tag of a collection's slot, and a hash that is unique within the slot.
 pub(super) type Id = [u8; 18];
@@ -10,35 +13,47 @@ pub(super) type Id = [u8; 18];
 /// Up to this many pages are searched linearly: the paths of two maps.
 const UNINDEXED_MAX: usize = 8;
 
+/// The room that a buffer gets beyond that. A long run on a large collection needs about as much.
+const INDEXED_MIN: usize = 224;
+
 /// A buffered page.
 pub(super) struct Frame {
     pub(super) id: Id,
     pub(super) page: u64,
-    /// `None` if the page is removed, or taken by a writer.
+    /// `None` if the page is removed, taken by a writer, or spliced.
     pub(super) node: Option<Node>,
     pub(super) expires_ms: u64,
     pub(super) is_dirty: bool,
+    /// The only edit of a page that was not copied.
+    splice: Option<Spliced>,
+}
+
+/// A [`Splice`] whose new bytes are in the buffer.
+struct Spliced {
+    front: [u8; 2],
+    range: Range<usize>,
+    bytes: Range<usize>,
 }
 
 /// Frames in the order of their first use. A frame keeps its position.
 #[derive(Default)]
 pub(super) struct Buffer {
     frames: Vec<Frame>,
-    /// The positions of the frames behind the unindexed ones. It is never iterated.
+    /// The positions of all frames, once there are too many to search. It is never iterated.
     index: HashTable<usize>,
+    /// The new bytes of the splices.
+    spliced: Vec<u8>,
 }
 
 impl Buffer {
     #[inline]
     pub(super) fn position(&self, id: &Id, page: u64) -> Option<usize> {
         let is_it = |frame: &Frame| frame.page == page && frame.id == *id;
-        let first = self.frames.iter().take(UNINDEXED_MAX).position(is_it);
-        first.or_else(|| {
-            let found = self
-                .index
-                .find(hash(id, page), |at| is_it(&self.frames[*at]));
-            found.copied()
-        })
+        if self.frames.len() <= UNINDEXED_MAX {
+            return self.frames.iter().position(is_it);
+        }
+        let is_at = |at: &usize| is_it(&self.frames[*at]);
+        self.index.find(hash(id, page), is_at).copied()
     }
 
     /// Adds a clean frame for a page that has none, and returns its position.
@@ -53,13 +68,18 @@ impl Buffer {
             node,
             expires_ms: 0,
             is_dirty: false,
+            splice: None,
         });
         if at >= UNINDEXED_MAX {
             let rehash = |at: &usize| hash(&self.frames[*at].id, self.frames[*at].page);
             if at == UNINDEXED_MAX {
-                self.index.reserve(8 * UNINDEXED_MAX, rehash);
+                self.index.reserve(INDEXED_MIN, rehash);
+                for earlier in 0..at {
+                    self.index.insert_unique(rehash(&earlier), earlier, rehash);
+                }
             }
             self.index.insert_unique(hash(id, page), at, rehash);
+            self.frames.reserve(INDEXED_MIN.saturating_sub(at + 1));
         }
         at
     }
@@ -70,6 +90,51 @@ impl Buffer {
         let at = found.unwrap_or_else(|| self.push(id, page, None));
         let frame = &mut self.frames[at];
         (frame.node, frame.expires_ms, frame.is_dirty) = (node, expires_ms, true);
+        frame.splice = None;
+    }
+
+    /// Edits a stored page that has no frame. The new bytes are the concatenation of `parts`.
+    #[inline]
+    pub(super) fn splice(
+        &mut self,
+        (id, page): (&Id, u64),
+        front: [u8; 2],
+        range: Range<usize>,
+        parts: &[&[u8]],
+    ) {
+        let start = self.spliced.len();
+        parts
+            .iter()
+            .for_each(|it| self.spliced.extend_from_slice(it));
+        let (at, bytes) = (self.push(id, page, None), start..self.spliced.len());
+        self.frames[at].is_dirty = true;
+        self.frames[at].splice = Some(Spliced {
+            front,
+            range,
+            bytes,
+        });
+    }
+
+    #[inline]
+    pub(super) fn is_spliced(&self, at: usize) -> bool {
+        self.frames[at].splice.is_some()
+    }
+
+    /// Turns a spliced frame into an ordinary one, given a copy of the stored page.
+    pub(super) fn fill(&mut self, at: usize, mut stored: Node) {
+        if let Some(splice) = self.splice_of(&self.frames[at]) {
+            stored.splice(&splice);
+        }
+        (self.frames[at].node, self.frames[at].splice) = (Some(stored), None);
+    }
+
+    #[inline]
+    pub(super) fn splice_of(&self, frame: &Frame) -> Option<Splice<'_>> {
+        frame.splice.as_ref().map(|it| Splice {
+            front: it.front,
+            range: it.range.clone(),
+            bytes: &self.spliced[it.bytes.clone()],
+        })
     }
 
     #[inline]

@@ -2,13 +2,13 @@
 
 mod data;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 
 pub use self::data::Call;
 use self::data::KeyList;
 use super::failure::{Done, Failure};
 use super::keyspace::{Keyspace, Writes};
-use super::op::{Args, Op};
+use super::op::{Args, KeySpec, Op};
 use super::output::Output;
 use crate::database::split;
 use crate::execution::Execution;
@@ -27,9 +27,27 @@ impl<'a> Call<'a> {
         Self::of(op, name.chain(arguments).collect(), seed)
     }
 
+    #[inline]
     fn of(op: &'static Op, args: Vec<&'a [u8]>, seed: u64) -> Self {
+        let keys = match (op.keys, &args[..]) {
+            (KeySpec::Range(1, 1), [_, key, ..])
+                if key.len() <= KEY_BYTES_MAX && op.accepts(args.len()) =>
+            {
+                KeyList::One(key)
+            }
+            _ => Self::keys_in(op, &args),
+        };
+        Self {
+            op,
+            seed,
+            args,
+            keys,
+        }
+    }
+
+    fn keys_in(op: &Op, args: &Args<'a>) -> KeyList<'a> {
         let mut keys = KeyList::Many(Vec::new());
-        op.key_positions(&args, |at| {
+        op.key_positions(args, |at| {
             if args[at].len() <= KEY_BYTES_MAX {
                 keys.push(args[at]);
             }
@@ -38,12 +56,7 @@ impl<'a> Call<'a> {
         if keys.as_slice().is_empty() && op.effect == Effect::Reads {
             keys.push(b"");
         }
-        Self {
-            op,
-            seed,
-            args,
-            keys,
-        }
+        keys
     }
 
     /// The command.
@@ -83,14 +96,34 @@ impl<'a> Call<'a> {
 
     /// Appends the opcode, the command's number, the seed, and the counted arguments.
     pub(crate) fn encode(&self, buf: &mut BytesMut) {
-        buf.put_u8(CALL);
-        put_number(buf, self.op.number.into());
-        put_number(buf, self.seed);
-        put_number(buf, self.args.len() as u64 - 1);
-        self.args[1..].iter().for_each(|it| put_string(buf, it));
+        Self::encode_parts(buf, self.op, self.args[1..].iter().copied(), self.seed);
+    }
+
+    /// Encodes what [`Self::new`] would make of these parts.
+    #[inline]
+    pub(crate) fn encode_parts(
+        buf: &mut BytesMut,
+        op: &Op,
+        arguments: impl ExactSizeIterator<Item = &'a [u8]>,
+        seed: u64,
+    ) {
+        buf.extend_from_slice(&[CALL]);
+        put_number(buf, op.number.into());
+        put_number(buf, seed);
+        put_number(buf, arguments.len() as u64);
+        arguments.for_each(|it| put_string(buf, it));
+    }
+
+    /// Passes over what follows the opcode, without allocating.
+    pub(crate) fn skip(input: &mut &[u8]) -> Result<(), DecodeError> {
+        take_number(input, "a command number")?;
+        take_number(input, "a seed")?;
+        let count = take_count(input, "arguments")?;
+        (0..count).try_for_each(|_| take_string(input, "an argument", BATCH_BYTES_MAX).map(drop))
     }
 
     /// Decodes what follows the opcode.
+    #[inline]
     pub(crate) fn decode(input: &mut &'a [u8]) -> Result<Self, DecodeError> {
         let value = take_number(input, "a command number")?;
         let what = "command number";

@@ -4,6 +4,7 @@
 //! the command succeeded.
 
 mod commit;
+mod paths;
 
 use core::ops::Range;
 use std::collections::BTreeMap;

@@ -107,8 +107,11 @@ fn pop_into(
     out: &mut Output,
 ) -> Done {
     let ranks = window(0..keyspace.len(list), end, 0, count);
-    write_range(keyspace, list, ranks.clone(), end, out)?;
-    if keyspace.remove_range(list, ranks)? > 0 {
+    let removed = keyspace.drain(list, ranks, end, |_, element| {
+        out.bulk(element);
+        out.has_room()
+    })?;
+    if removed > 0 {
         keyspace.notify(b'l', pop_event(end), key);
     }
     Ok(())

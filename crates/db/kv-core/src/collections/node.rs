@@ -8,12 +8,14 @@
 //! A leaf has level 0, and its entries are elements. The entry of an inner node is a [`Child`].
 //! Nodes are small, so they are searched linearly and need no offset table.
 
+use core::cell::Cell;
 use core::cmp::Ordering;
 use core::ops::Range;
 
 use smallvec::SmallVec;
 
 use crate::layout::split_varint;
+use crate::table::Splice;
 
 /// A node with more bytes or entries is split. Only a single element can exceed the bytes.
 pub(super) const NODE_BYTES_MAX: usize = 1_024;
@@ -32,9 +34,9 @@ const SPARE_BYTES: usize = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeRef<'n>(pub(super) &'n [u8]);
 
-/// An owned node.
+/// An owned node, and the offset of its last entry if that is known, or else 0.
 #[derive(Clone, Debug)]
-pub(super) struct Node(Vec<u8>);
+pub(super) struct Node(Vec<u8>, Cell<usize>);
 
 /// A subtree as its parent describes it.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +54,28 @@ pub(super) struct Spot {
     end: usize,
 }
 
+/// The bytes and entries of a node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Size {
+    pub(super) bytes: usize,
+    pub(super) count: usize,
+}
+
+impl Size {
+    pub(super) const fn is_overfull(self) -> bool {
+        self.bytes > NODE_BYTES_MAX || self.count > NODE_ENTRIES_MAX
+    }
+
+    pub(super) const fn is_underfull(self) -> bool {
+        self.bytes < NODE_BYTES_MAX / 4 && self.count < NODE_ENTRIES_MAX / 4
+    }
+
+    /// The first bytes of a node of this size.
+    pub(super) fn front(self, level: u8) -> [u8; FRONT] {
+        [level, u8::try_from(self.count).unwrap_or(u8::MAX)]
+    }
+}
+
 /// The place at which an overfull node is split.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Cut {
@@ -64,6 +88,10 @@ pub(super) enum Cut {
 impl Spot {
     pub(super) const fn is_empty(self) -> bool {
         self.start == self.end
+    }
+
+    pub(super) const fn range(self) -> Range<usize> {
+        self.start..self.end
     }
 
     /// The gap before the entry.
@@ -96,24 +124,39 @@ impl Child {
     }
 }
 
+/// The bytes that [`write_varint`] may overwrite.
+pub(super) const VARINT_ROOM: usize = size_of::<u128>();
+
+/// Writes a number in LEB128 with a single store, and returns its length.
+#[inline]
+pub(super) fn write_varint(target: &mut [u8], mut number: u64) -> usize {
+    let (mut bits, mut len) = (0, 0);
+    while number >= 0x80 {
+        bits |= u128::from(number & 0x7f | 0x80) << (8 * len);
+        (number, len) = (number >> 7, len + 1);
+    }
+    bits |= u128::from(number) << (8 * len);
+    target[..VARINT_ROOM].copy_from_slice(&bits.to_le_bytes());
+    len + 1
+}
+
 /// Numbers in LEB128, on the stack.
 pub(super) struct Varints {
-    bytes: [u8; 20],
+    bytes: [u8; 10 + VARINT_ROOM],
     len: usize,
 }
 
 impl Varints {
     /// At most two numbers.
-    #[inline]
+    #[expect(
+        clippy::inline_always,
+        reason = "to move the result would stall on its stores"
+    )]
+    #[inline(always)]
     pub(super) fn of<const N: usize>(numbers: [u64; N]) -> Self {
-        let (mut bytes, mut len) = ([0; 20], 0);
-        for mut number in numbers {
-            while number >= 0x80 {
-                bytes[len] = number.to_le_bytes()[0] | 0x80;
-                (number, len) = (number >> 7, len + 1);
-            }
-            bytes[len] = number.to_le_bytes()[0];
-            len += 1;
+        let (mut bytes, mut len) = ([0; 10 + VARINT_ROOM], 0);
+        for number in numbers {
+            len += write_varint(&mut bytes[len..], number);
         }
         Self { bytes, len }
     }
@@ -203,9 +246,14 @@ impl<'n> NodeRef<'n> {
         }
     }
 
-    /// The value of an entry; `None` for a gap.
-    pub(super) fn value_at(self, spot: Spot) -> Option<&'n [u8]> {
-        Some(take_entry(&mut self.0.get(spot.start..spot.end)?)?.1)
+    /// The key and value of an entry; `None` for a gap.
+    pub(super) fn entry_at(self, spot: Spot) -> Option<(&'n [u8], &'n [u8])> {
+        take_entry(&mut self.0.get(spot.start..spot.end)?)
+    }
+
+    /// Returns true if it has a first entry, and the key of that is empty.
+    pub(super) fn begins_keyless(self) -> bool {
+        self.0.get(FRONT) == Some(&0)
     }
 
     /// The entry of a leaf with this key, or the gap where it belongs.
@@ -276,12 +324,17 @@ impl<'n> NodeRef<'n> {
         }
     }
 
+    pub(super) fn size(self) -> Size {
+        let (bytes, count) = (self.0.len(), self.count());
+        Size { bytes, count }
+    }
+
     pub(super) fn is_overfull(self) -> bool {
-        self.0.len() > NODE_BYTES_MAX || self.count() > NODE_ENTRIES_MAX
+        self.size().is_overfull()
     }
 
     pub(super) fn is_underfull(self) -> bool {
-        self.0.len() < NODE_BYTES_MAX / 4 && self.count() < NODE_ENTRIES_MAX / 4
+        self.size().is_underfull()
     }
 
     /// Returns true if one node can hold its entries and those of a node of this size.
@@ -308,16 +361,28 @@ impl Node {
         let mut bytes = Vec::with_capacity(node.0.len() + SPARE_BYTES);
         bytes.extend_from_slice(node.0);
         bytes.resize(bytes.len().max(FRONT), 0);
-        Self(bytes)
+        Self(bytes, Cell::new(0))
     }
 
     /// Moves the node out. The caller must replace what is left.
     pub(super) fn take(&mut self) -> Self {
-        Self(core::mem::take(&mut self.0))
+        Self(core::mem::take(&mut self.0), self.1.take().into())
     }
 
     pub(super) fn view(&self) -> NodeRef<'_> {
         NodeRef(&self.0)
+    }
+
+    /// The last entry of an inner node.
+    pub(super) fn last_child(&self) -> Option<(Spot, Child)> {
+        let (node, position) = (self.view(), self.view().count().checked_sub(1)?);
+        if self.1.get() == 0 {
+            self.1.set(node.skip(FRONT, position));
+        }
+        let before = self.0.get(self.1.get()..)?;
+        let mut rest = before;
+        let child = Child::decode(take_entry(&mut rest)?.1)?;
+        Some((node.spot_between(position, before, rest), child))
     }
 
     /// Removes the entries at some positions, and returns the gap that they leave.
@@ -374,6 +439,11 @@ impl Node {
         }
     }
 
+    pub(super) fn splice(&mut self, splice: &Splice<'_>) {
+        splice.apply(&mut self.0, 0);
+        self.1.set(0);
+    }
+
     pub(super) fn append(&mut self, other: NodeRef<'_>) {
         self.0.extend_from_slice(other.body());
         self.set_count(self.view().count() + other.count());
@@ -401,7 +471,9 @@ impl Node {
         right.split(cut, pieces);
     }
 
+    /// Also forgets the offset of the last entry.
     fn set_count(&mut self, count: usize) {
+        self.1.set(0);
         self.0[1] = u8::try_from(count).unwrap_or(u8::MAX);
     }
 }

@@ -3,6 +3,7 @@
 //! It is a flat sequence of [`Token`]s, so a reply of any size takes one allocation, and travels
 //! between nodes as it is.
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::failure::{Done, Failure};
@@ -61,13 +62,20 @@ const ERROR: u8 = 8;
 /// The most bytes that a token takes besides its text.
 const TOKEN_BYTES: usize = 9;
 
+/// A reply of up to this size is copied out of the buffer, which a run then reuses. A longer one
+/// is likely to grow further, and gets [`LONG_BYTES`] at once.
+const SHORT_BYTES_MAX: usize = 128;
+const LONG_BYTES: usize = 2 << 10;
+
 /// The writer of exactly one reply. Groups count their own elements: open one, write the
 /// elements, and call [`Self::end`].
 #[derive(Debug)]
 pub struct Output {
     buf: Vec<u8>,
-    /// Of each open group: the offset of its count, and the count so far.
+    /// Of each open group: the offset of its count, and the count of the group around it.
     open: SmallVec<[(usize, u32); 4]>,
+    /// The tokens of the innermost open group so far.
+    count: u32,
     /// An upper bound of the size. It is the same on a replica that discards the reply.
     bytes: usize,
     is_wanted: bool,
@@ -80,6 +88,7 @@ impl Output {
         Self {
             buf: Vec::new(),
             open: SmallVec::new(),
+            count: 0,
             bytes: 0,
             is_wanted,
             scalar: None,
@@ -163,14 +172,16 @@ impl Output {
     /// Opens a group.
     pub fn begin(&mut self, group: Group) {
         if self.begin_token(group as u8, 0) {
-            self.open.push((self.buf.len(), 0));
+            let outer = core::mem::take(&mut self.count);
+            self.open.push((self.buf.len(), outer));
             self.buf.extend_from_slice(&[0; 4]);
         }
     }
 
     /// Closes the innermost open group.
     pub fn end(&mut self) {
-        if let Some((at, count)) = self.open.pop() {
+        if let Some((at, outer)) = self.open.pop() {
+            let count = core::mem::replace(&mut self.count, outer);
             self.buf[at..at + 4].copy_from_slice(&count.to_le_bytes());
         }
     }
@@ -191,18 +202,24 @@ impl Output {
         self.has_room().then_some(()).ok_or(too_large)
     }
 
-    pub(super) fn finish(mut self) -> Reply {
+    /// Returns the reply, and begins the next.
+    pub(super) fn finish(&mut self) -> Reply {
         while !self.open.is_empty() {
             self.end();
         }
-        match self.scalar {
-            Some(reply) => reply,
-            None if self.buf.is_empty() => Reply::Ok,
-            None => Reply::Output(self.buf.into()),
-        }
+        let reply = match (self.scalar.take(), self.buf.len()) {
+            (Some(reply), _) => reply,
+            (None, 0) => Reply::Ok,
+            (None, ..=SHORT_BYTES_MAX) => Reply::Output(Bytes::copy_from_slice(&self.buf)),
+            (None, _) => Reply::Output(core::mem::take(&mut self.buf).into()),
+        };
+        self.buf.clear();
+        (self.count, self.bytes) = (0, 0);
+        reply
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "the body of every scan's loop")]
+    #[inline(always)]
     fn text(&mut self, tag: u8, bytes: &[u8]) {
         if self.begin_token(tag, bytes.len()) {
             match u8::try_from(bytes.len()) {
@@ -220,30 +237,44 @@ impl Output {
         if !self.is_wanted || !self.has_room() {
             return false;
         }
-        if let Some((_, count)) = self.open.last_mut() {
-            *count += 1;
+        self.count += 1;
+        if self.buf.capacity() - self.buf.len() < TOKEN_BYTES + text_bytes {
+            self.grow(TOKEN_BYTES + text_bytes);
         }
-        self.buf.reserve((TOKEN_BYTES + text_bytes).max(64));
         self.buf.push(tag);
         true
+    }
+
+    fn grow(&mut self, bytes: usize) {
+        self.buf.reserve(bytes.max(match self.buf.is_empty() {
+            true => SHORT_BYTES_MAX,
+            false => LONG_BYTES,
+        }));
     }
 }
 
 /// The tokens of a [`Reply::Output`]. They end early if the bytes are malformed.
 #[inline]
 pub fn tokens(mut bytes: &[u8]) -> impl Iterator<Item = Token<'_>> {
-    core::iter::from_fn(move || {
-        // Most tokens of a long reply are short strings.
-        if let [BULK, len @ ..0x80, rest @ ..] = bytes {
-            let text;
-            (text, bytes) = rest.split_at_checked(usize::from(*len))?;
-            return Some(Token::Bulk(text));
-        }
-        take_token(&mut bytes)
+    core::iter::from_fn(move || match take_short_bulk(&mut bytes) {
+        Some(text) => Some(Token::Bulk(text)),
+        None => take_token(&mut bytes),
     })
 }
 
-fn take_token<'a>(input: &mut &'a [u8]) -> Option<Token<'a>> {
+/// Takes the next token of a [`Reply::Output`] if it is a bulk string of less than 128 bytes.
+#[inline]
+pub fn take_short_bulk<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let [BULK, len @ ..0x80, rest @ ..] = *input else {
+        return None;
+    };
+    let text;
+    (text, *input) = rest.split_at_checked(usize::from(*len))?;
+    Some(text)
+}
+
+/// Takes the next token of a [`Reply::Output`]; `None` at the end, or if the bytes are malformed.
+pub fn take_token<'a>(input: &mut &'a [u8]) -> Option<Token<'a>> {
     let bytes = |input: &mut &'a [u8]| take_string(input, "a reply", usize::MAX).ok();
     let text = |input: &mut &'a [u8]| str::from_utf8(bytes(input)?).ok();
     let number = |input: &mut &'a [u8]| take_i64(input, "a reply").ok();

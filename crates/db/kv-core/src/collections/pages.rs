@@ -15,7 +15,7 @@ use super::buffer::Buffer;
 pub(super) use super::buffer::Id;
 use super::failure::{Done, Failure};
 use super::head::Head;
-use super::node::{Child, NODE_BYTES_MAX, Node, NodeRef, Varints};
+use super::node::{Child, NODE_BYTES_MAX, Node, NodeRef, VARINT_ROOM, write_varint};
 use crate::database::MAGIC;
 use crate::limits::COPY_BYTES_MAX;
 use crate::opcode::{Found, Records};
@@ -31,7 +31,7 @@ const CACHE_LINE_BYTES: usize = 64;
 
 /// The key of a page or an alarm.
 pub(super) struct PageKey {
-    bytes: [u8; PREFIX_BYTES + 10],
+    bytes: [u8; PREFIX_BYTES + VARINT_ROOM],
     len: usize,
 }
 
@@ -61,18 +61,21 @@ fn id_of(key: &[u8], hash: u128) -> Id {
 
 #[inline]
 fn prefix_of(id: &Id) -> PageKey {
-    let (mut bytes, len) = ([0; PREFIX_BYTES + 10], PREFIX_BYTES);
+    let (mut bytes, len) = ([0; PREFIX_BYTES + VARINT_ROOM], PREFIX_BYTES);
     bytes[..MAGIC.len()].copy_from_slice(MAGIC);
     bytes[MAGIC.len()..len - 16].copy_from_slice(&[0, b'{', id[0], id[1], b'}']);
     bytes[len - 16..len].copy_from_slice(&id[2..]);
     PageKey { bytes, len }
 }
 
-#[inline]
+#[expect(
+    clippy::inline_always,
+    reason = "to move the key would stall on its stores"
+)]
+#[inline(always)]
 pub(super) fn page_key(id: &Id, page: u64) -> PageKey {
-    let (mut key, number) = (prefix_of(id), Varints::of([page]));
-    key.len += number.bytes().len();
-    key.bytes[PREFIX_BYTES..key.len].copy_from_slice(number.bytes());
+    let mut key = prefix_of(id);
+    key.len += write_varint(&mut key.bytes[PREFIX_BYTES..], page);
     key
 }
 
@@ -92,6 +95,23 @@ pub(super) fn id_in(key: &[u8]) -> Option<Id> {
     id[..2].copy_from_slice(&[*high, *low]);
     id[2..].copy_from_slice(hash);
     Some(id)
+}
+
+/// A node on a path.
+pub(super) enum Page<'p> {
+    /// A page with the position of its frame, or a root.
+    Buffered(Option<usize>, &'p Node),
+    Stored(Cow<'p, [u8]>),
+}
+
+impl Page<'_> {
+    #[inline]
+    pub(super) fn view(&self) -> NodeRef<'_> {
+        match self {
+            Self::Buffered(_, node) => node.view(),
+            Self::Stored(bytes) => NodeRef(bytes),
+        }
+    }
 }
 
 /// The pages as one command sees them.
@@ -145,13 +165,29 @@ impl<'k> Pages<'k> {
     /// A page that must exist and have this level. Levels descend, so no cycle is followed.
     pub(super) fn read(&mut self, id: &Id, page: u64, level: u8) -> Result<Cow<'_, [u8]>, Failure> {
         if let Some(at) = self.buffer.position(id, page) {
-            return Ok(Cow::Borrowed(self.buffered(at, level)?.0));
+            return Ok(Cow::Borrowed(self.buffered(at, level)?.view().0));
         }
         let bytes = self.stored(id, page, level)?;
         // A search would wait for one cache line after the other. These loads overlap.
         let lines = bytes[..bytes.len().min(NODE_BYTES_MAX)].chunks(CACHE_LINE_BYTES);
         core::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
         Ok(bytes)
+    }
+
+    /// A page that the caller may write. One that has no frame gets one only if `copies`.
+    #[inline]
+    pub(super) fn visit(
+        &mut self,
+        (id, page): (&Id, u64),
+        level: u8,
+        copies: bool,
+    ) -> Result<Page<'_>, Failure> {
+        let at = match self.buffer.position(id, page) {
+            Some(at) => at,
+            None if copies => self.copy(id, page, level)?,
+            None => return self.stored(id, page, level).map(Page::Stored),
+        };
+        Ok(Page::Buffered(Some(at), self.buffered(at, level)?))
     }
 
     /// Buffers a page that the caller may write. Returns the position of its frame, and the page.
@@ -161,14 +197,25 @@ impl<'k> Pages<'k> {
         id: &Id,
         page: u64,
         level: u8,
-    ) -> Result<(usize, NodeRef<'_>), Failure> {
-        let at = if let Some(at) = self.buffer.position(id, page) {
-            at
-        } else {
-            let node = Node::copy_of(NodeRef(&self.stored(id, page, level)?));
-            self.buffer.push(id, page, Some(node))
+    ) -> Result<(usize, &Node), Failure> {
+        let at = match self.buffer.position(id, page) {
+            Some(at) => at,
+            None => self.copy(id, page, level)?,
         };
         Ok((at, self.buffered(at, level)?))
+    }
+
+    fn copy(&mut self, id: &Id, page: u64, level: u8) -> Result<usize, Failure> {
+        let node = Node::copy_of(NodeRef(&self.stored(id, page, level)?));
+        Ok(self.buffer.push(id, page, Some(node)))
+    }
+
+    /// Copies a page that is used again after it was spliced.
+    fn fill(&mut self, at: usize, level: u8) -> Done {
+        let (id, page) = (self.buffer.frame(at).id, self.buffer.frame(at).page);
+        let stored = Node::copy_of(NodeRef(&self.stored(&id, page, level)?));
+        self.buffer.fill(at, stored);
+        Ok(())
     }
 
     /// A page that the caller is going to write or remove.
@@ -186,9 +233,12 @@ impl<'k> Pages<'k> {
     }
 
     #[inline]
-    fn buffered(&mut self, at: usize, level: u8) -> Result<NodeRef<'_>, Failure> {
-        match self.buffer.frame(at).node.as_ref().map(Node::view) {
-            Some(node) if node.level() == level => Ok(node),
+    fn buffered(&mut self, at: usize, level: u8) -> Result<&Node, Failure> {
+        if self.buffer.is_spliced(at) {
+            self.fill(at, level)?;
+        }
+        match &self.buffer.frame(at).node {
+            Some(node) if node.view().level() == level => Ok(node),
             _ => Err(Failure::CORRUPT),
         }
     }

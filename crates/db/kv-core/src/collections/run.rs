@@ -47,8 +47,8 @@ impl<T: Table> Execution<'_, T> {
     ) -> Result<usize, T::Error> {
         let (mut count, mut is_interrupted) = (0, false);
         let outcome = transact(self, &mut |keyspace| {
+            let mut out = Output::new(replies.is_some());
             for call in commands.iter().filter_map(as_call) {
-                let mut out = Output::new(replies.is_some());
                 let done = call.run(keyspace, &mut out);
                 let goes_on = done.is_ok() && keyspace.continue_run();
                 is_interrupted = !goes_on && count > 0;
@@ -57,8 +57,9 @@ impl<T: Table> Execution<'_, T> {
                     return Err(Failure::fixed("ERR the command must run alone"));
                 }
                 count += 1;
+                let reply = out.finish();
                 if let Some(replies) = &mut replies {
-                    replies.push(out.finish());
+                    replies.push(reply);
                 }
                 if !goes_on {
                     break;

@@ -3,10 +3,10 @@
 use core::ops::Range;
 
 use super::arguments::non_negative;
-use super::cursor::{Page, Scan, hashed, parse_cursor};
+use super::cursor::{Page, Scan, hashed, name_of, parse_cursor};
 use super::dictionary::Dictionary;
 use super::sample::{Sample, distinct};
-use super::{Args, Done, Failure, Group, KeySpec, Keyspace, Op, Output};
+use super::{Args, Direction, Done, Failure, Group, KeySpec, Keyspace, Op, Output};
 use crate::limits::COMPACT_ELEMENTS_MAX;
 use crate::number::parse_i64;
 use crate::value::Kind;
@@ -145,9 +145,12 @@ fn spop(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done 
             .into_iter()
             .rev()
         {
-            write_members(keyspace, set, ranks.clone(), out)?;
+            let is_compact = set.is_compact(keyspace);
+            keyspace.drain(set.map(), ranks, Direction::Forward, |key, _| {
+                out.bulk(if is_compact { key } else { name_of(key) });
+                out.has_room()
+            })?;
             out.check()?;
-            keyspace.remove_range(set.map(), ranks)?;
         }
         keyspace.notify(b's', "spop", args[1]);
     }

@@ -18,6 +18,7 @@ use bytes::BytesMut;
 use smallvec::SmallVec;
 
 use super::cursor::{Page, Scan, hashed, prefixed};
+use super::tree::Path;
 use super::{Collection, Direction, Done, Failure, Keyspace, Map};
 use crate::limits::{
     ALARM_ELEMENTS_MAX, BATCH_BYTES_MAX, COMPACT_ELEMENT_BYTES_MAX, COMPACT_ELEMENTS_MAX,
@@ -76,10 +77,7 @@ impl SortedSet {
         old: Option<f64>,
         score: f64,
     ) -> Done {
-        if let Some(old) = old {
-            keyspace.remove(self.order(), &ordered(old, member))?;
-        }
-        keyspace.put(self.order(), &ordered(score, member), &[])?;
+        self.reorder(keyspace, member, old, score)?;
         if !self.is_compact(keyspace) {
             keyspace.put(self.index(), &hashed(member), &encode(score).to_be_bytes())?;
         } else if self.len(keyspace) > COMPACT_ELEMENTS_MAX
@@ -88,6 +86,47 @@ impl SortedSet {
             self.build_index(keyspace)?;
         }
         Ok(())
+    }
+
+    /// Gives a member the score that `resolve` makes of its current one, if any. Returns both.
+    pub(super) fn update(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        member: &[u8],
+        resolve: impl FnOnce(Option<f64>) -> Result<Option<f64>, Failure>,
+    ) -> Result<[Option<f64>; 2], Failure> {
+        let (key, mut path, mut old) = (hashed(member), Path::default(), None);
+        let has_path = if self.is_compact(keyspace) || keyspace.len(self.backlog()) > 0 {
+            old = self.score(keyspace, member)?;
+            false
+        } else {
+            let found = &mut |encoded: &[u8]| old = Some(split(encoded).0);
+            keyspace.seek(self.index(), &key, &mut path, found)?
+        };
+        let new = resolve(old)?;
+        match new.filter(|_| new != old) {
+            Some(score) if has_path => {
+                self.reorder(keyspace, member, old, score)?;
+                keyspace.put_at(self.index(), &path, &key, &encode(score).to_be_bytes())?;
+            }
+            Some(score) => self.replace(keyspace, member, old, score)?,
+            None => {}
+        }
+        Ok([old, new])
+    }
+
+    fn reorder(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        member: &[u8],
+        old: Option<f64>,
+        score: f64,
+    ) -> Done {
+        if let Some(old) = old {
+            keyspace.remove(self.order(), &ordered(old, member))?;
+        }
+        let key = ordered(score, member);
+        keyspace.put(self.order(), &key, &[]).map(drop)
     }
 
     /// Removes a member. Returns true if it existed.
@@ -103,6 +142,31 @@ impl SortedSet {
             keyspace.remove(self.index(), &hashed(member))?;
         }
         keyspace.remove(self.order(), &ordered(score, member))
+    }
+
+    /// Visits a range of existing ranks as [`Self::scan`] does, and removes all of it.
+    pub(super) fn drain(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        ranks: Range<u64>,
+        direction: Direction,
+        mut visit: impl FnMut(&[u8], f64) -> bool,
+    ) -> Done {
+        if ranks.end - ranks.start != 1 || self.len(keyspace) == 1 {
+            self.scan(keyspace, ranks.clone(), direction, visit)?;
+            return self.remove_ranks(keyspace, ranks);
+        }
+        let read = |key: &[u8], _: &[u8]| {
+            let (score, member) = split(key);
+            visit(member, score);
+            hashed(member)
+        };
+        keyspace.remove_with(self.order(), ranks.start, read, |keyspace, key| match self
+            .is_compact(keyspace)
+        {
+            true => Ok(()),
+            false => keyspace.remove(self.index(), &key).map(drop),
+        })
     }
 
     /// Removes the members in a range of existing ranks.

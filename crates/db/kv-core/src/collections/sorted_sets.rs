@@ -107,10 +107,9 @@ pub(super) fn zadd(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outpu
     let (mut added, mut changed, mut last) = (0, 0, None);
     if let Some(set) = set {
         for ([_, member], given) in pairs.iter().zip(scores) {
-            let old = set.score(keyspace, member)?;
-            last = options.resolve(old, given)?;
-            if let Some(new) = last.filter(|_| last != old) {
-                set.replace(keyspace, member, old, new)?;
+            let old;
+            [old, last] = set.update(keyspace, member, |old| options.resolve(old, given))?;
+            if last.is_some() && last != old {
                 added += u64::from(old.is_none());
                 changed += 1;
             }
@@ -200,13 +199,12 @@ fn pop_each(
     if ranks.is_empty() {
         return Ok(());
     }
-    set.scan(keyspace, ranks.clone(), end, write)?;
     keyspace.notify(
         b'z',
         if end == Forward { "zpopmin" } else { "zpopmax" },
         key,
     );
-    set.remove_ranks(keyspace, ranks)
+    set.drain(keyspace, ranks, end, write)
 }
 
 fn pop(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, end: Direction) -> Done {

@@ -13,7 +13,7 @@ use core::ops::Range;
 
 use smallvec::SmallVec;
 
-use self::path::Path;
+pub(super) use self::path::Path;
 use super::failure::{Done, Failure};
 use super::head::Head;
 use super::keyspace::Direction;

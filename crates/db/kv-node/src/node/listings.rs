@@ -15,7 +15,7 @@ use crate::node::handle::ReplicaHandle;
 impl ReplicaHandle {
     /// What the listings of a batch need before they run, if anything. See [`Self::run_preparation`].
     pub(crate) fn preparation(&self, batch: &Batch) -> Option<Preparation> {
-        let commands = batch.each().map(|(command, _)| command);
+        let commands = batch.each_except_calls();
         let lists = |it: &Command<'_>| it.is_keyspace_wide() || matches!(it, Command::Part(_));
         let listings: Vec<_> = commands.filter(lists).collect();
         (!listings.is_empty()).then(|| self.view().prepare(listings))?

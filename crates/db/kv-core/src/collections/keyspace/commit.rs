@@ -109,9 +109,10 @@ impl Writes {
         for frame in self.pages.dirty() {
             let key = page_key(&frame.id, frame.page);
             let key = table.key(&key);
-            match &frame.node {
-                Some(node) => table.put(key, hidden(frame.expires_ms), node.view().0)?,
-                None => drop(table.remove(key)?),
+            match (&frame.node, self.pages.splice_of(frame)) {
+                (Some(node), _) => table.put(key, hidden(frame.expires_ms), node.view().0)?,
+                (None, Some(splice)) => table.splice(key, &splice)?,
+                (None, None) => drop(table.remove(key)?),
             }
         }
         // Watches see every write of a run, although only the last one is stored.

@@ -1,7 +1,8 @@
 //! The ids of stream entries, and their forms in arguments.
 
-use std::io::Write;
 use std::ops::RangeInclusive;
+
+use resp::{U64_DIGITS_MAX, format_u64};
 
 use crate::collections::{Failure, Output};
 
@@ -102,11 +103,13 @@ impl Id {
     }
 
     pub(super) fn write(self, out: &mut Output) {
-        let mut text = [0; 41];
-        let mut rest = &mut text[..];
-        write!(rest, "{}-{}", self.ms, self.sequence).expect("a number has at most 20 digits");
-        let unused = rest.len();
-        out.bulk(&text[..text.len() - unused]);
+        // Digits are written from the back.
+        let (mut text, mut start) = ([b'-'; 2 * U64_DIGITS_MAX + 2], 2 * U64_DIGITS_MAX + 2);
+        for number in [self.sequence, self.ms] {
+            let room = text[..start].last_chunk_mut();
+            start -= format_u64(number, room.expect("there is room for both")).len() + 1;
+        }
+        out.bulk(&text[start + 1..]);
     }
 }
 

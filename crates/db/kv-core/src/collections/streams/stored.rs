@@ -561,9 +561,9 @@ pub(super) fn write_entry(id: Id, mut fields: &[u8], out: &mut Output) -> Done {
 type Packed = SmallVec<[u8; 48]>;
 
 fn pack(numbers: &[u64]) -> Packed {
-    let mut bytes = Packed::new();
-    for number in numbers {
-        bytes.extend_from_slice(&number.to_be_bytes());
+    let mut bytes = Packed::from_elem(0, size_of_val(numbers));
+    for (bytes, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *bytes = number.to_be_bytes();
     }
     bytes
 }
