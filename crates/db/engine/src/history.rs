@@ -72,7 +72,8 @@ impl History {
     ///
     /// When some of the revisions are no longer retained.
     pub fn since(&self, from: LogIndex, bytes_max: usize) -> Result<Piece, HistoryGone> {
-        self.revisions.lock().since(from, bytes_max)
+        let piece = self.revisions.lock().unresolved_since(from, bytes_max)?;
+        Ok(piece.resolve())
     }
 }
 

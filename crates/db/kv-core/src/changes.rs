@@ -13,9 +13,10 @@ use crate::effects::{Effect, Effects};
 use crate::events::{Event, EventFilter};
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
+use crate::patched::{Chains, Deferred, PATCHED_BYTES_MIN, resolve};
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
-use crate::table::{Patch, Record, Table};
+use crate::table::{Patch, Record, Splice, Table};
 use crate::value::Meta;
 
 /// One change.
@@ -68,6 +69,9 @@ pub enum Change<'a> {
 #[derive(Debug, Default)]
 pub struct Recording {
     changes: Vec<u8>,
+    /// The values that `changes` lacks.
+    deferred: Vec<Deferred>,
+    chains: Chains,
     /// The unused rest of the current piece. See [`PIECE_BYTES`].
     piece: BytesMut,
     events: EventFilter,
@@ -101,7 +105,8 @@ pub struct Touched {
     pub everything: bool,
 }
 
-const FRONT: usize = 1 + 8 + 4 + 4;
+const VALUE_LENGTH_AT: usize = 1 + 8 + 4;
+const FRONT: usize = VALUE_LENGTH_AT + 4;
 
 /// Entries with at most [`SHARED_BYTES_MAX`] of changes share pieces of memory of this size.
 const PIECE_BYTES: usize = 64 << 10;
@@ -141,6 +146,20 @@ impl Recording {
         self.append(kind, version, key, value);
     }
 
+    /// Adds the change of a string that `patch` has turned into `value`.
+    fn push_patched(&mut self, key: &[u8], version: u64, patch: Patch<'_>, value: &[u8]) {
+        if value.len() < PATCHED_BYTES_MIN {
+            return self.append(PUT, version, key, value);
+        }
+        let length_at = self.changes.len() + VALUE_LENGTH_AT;
+        self.append(PUT, version, key, &[]);
+        self.deferred.push(Deferred {
+            length_at,
+            value_at: self.changes.len(),
+            value: self.chains.extend((key, version), patch, value),
+        });
+    }
+
     /// Selects the keyspace events that are recorded from now on.
     pub const fn select_events(&mut self, filter: EventFilter) {
         self.events = filter;
@@ -160,7 +179,7 @@ impl Recording {
         let mut front = [0; FRONT];
         front[0] = kind;
         front[1..9].copy_from_slice(&version.to_le_bytes());
-        for (at, bytes) in [(9, key), (13, value)] {
+        for (at, bytes) in [(9, key), (VALUE_LENGTH_AT, value)] {
             let length = u32::try_from(bytes.len()).expect("the limits are far below 4 GiB");
             front[at..at + 4].copy_from_slice(&length.to_le_bytes());
         }
@@ -194,10 +213,12 @@ impl Recording {
     /// before and after it: a restore shows no changes, and ends with [`Effect::Reset`].
     pub fn finish(&mut self, index: LogIndex, restoring: (bool, bool)) -> Effects {
         let served = core::mem::take(&mut self.slot_changes);
-        let changes = Some(self.take()).filter(|_| restoring == (false, false));
+        let shown = Some(self.take_unresolved()).filter(|_| restoring == (false, false));
+        let (changes, deferred) = shown.unwrap_or_default();
         Effects {
             index,
-            changes: changes.unwrap_or_default(),
+            changes,
+            deferred,
             grants: self.take_passed(),
             served,
             is_reset: self.take_lost() || restoring == (true, false),
@@ -206,10 +227,17 @@ impl Recording {
 
     /// The changes since the last call, for [`Change::all`].
     pub fn take(&mut self) -> Bytes {
+        let (changes, deferred) = self.take_unresolved();
+        resolve(changes, &deferred)
+    }
+
+    fn take_unresolved(&mut self) -> (Bytes, Vec<Deferred>) {
         self.slot_changes.clear();
+        let deferred = core::mem::take(&mut self.deferred);
         // The history counts lengths, so what it retains must have little spare capacity.
         if self.changes.capacity() > BUFFER_BYTES_MAX {
-            return core::mem::take(&mut self.changes).into_boxed_slice().into();
+            let changes = core::mem::take(&mut self.changes).into_boxed_slice();
+            return (changes.into(), deferred);
         }
         let changes = if self.changes.len() > SHARED_BYTES_MAX {
             Bytes::copy_from_slice(&self.changes)
@@ -221,7 +249,7 @@ impl Recording {
             self.piece.split().freeze()
         };
         self.changes.clear();
-        changes
+        (changes, deferred)
     }
 
     /// Starts from a state in which the group serves `slots` (`None`: all). `is_quiet` means that
@@ -250,6 +278,7 @@ impl Recording {
     }
 
     fn expire(&mut self, key: &[u8], slot: u16, version: u64) {
+        self.chains.forget(key);
         if self.tells(slot) {
             self.push(Change::Expired { key, version });
             self.notify(b'x', "expired", key);
@@ -311,6 +340,7 @@ impl Recording {
     }
 
     fn touch_all(&mut self, slots: &SlotSet) {
+        self.chains.clear();
         if let Some(touched) = &mut self.touched {
             touched.everything |= !slots.is_disjoint(&touched.slots);
         }
@@ -474,13 +504,15 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.changes.settle(T::bytes(key));
         if self.changes.tells(T::slot(key)) {
             let record = self.table.get(key)?;
-            self.changes.push(Change::Put {
-                key: T::bytes(key),
-                value: record.map_or(&[], |record| record.value),
-                version: meta.version,
-            });
+            let value = record.map_or(&[][..], |record| record.value);
+            (self.changes).push_patched(T::bytes(key), meta.version, patch, value);
         }
         Ok(())
+    }
+
+    fn splice(&mut self, key: Self::Key<'_>, splice: &Splice<'_>) -> Result<(), T::Error> {
+        self.changes.touch(T::slot(key), T::bytes(key));
+        self.table.splice(key, splice)
     }
 
     #[inline]
@@ -506,6 +538,7 @@ impl<T: Table> Table for Recorded<'_, T> {
 
     fn remove(&mut self, key: Self::Key<'_>) -> Result<Option<u64>, Self::Error> {
         let removed = self.table.remove(key)?;
+        self.changes.chains.forget(T::bytes(key));
         self.changes.touch(T::slot(key), T::bytes(key));
         self.changes.settle(T::bytes(key));
         // A hidden record has version 0.

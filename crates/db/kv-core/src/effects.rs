@@ -14,6 +14,7 @@ use stdx::LogIndex;
 
 use crate::changes::Change;
 use crate::lock::Passed;
+use crate::patched::Deferred;
 use crate::slot_set::SlotSet;
 
 /// One effect of an entry.
@@ -51,6 +52,8 @@ pub struct Effects {
     pub(crate) index: LogIndex,
     /// For [`Change::all`]. They stay encoded, so that nothing is spent on them without a waiter.
     pub(crate) changes: Bytes,
+    /// The values that `changes` lacks.
+    pub(crate) deferred: Vec<Deferred>,
     pub(crate) grants: Vec<Passed>,
     pub(crate) served: Vec<(SlotSet, Option<Change<'static>>)>,
     pub(crate) is_reset: bool,
@@ -73,7 +76,8 @@ impl Effects {
         self.index
     }
 
-    /// The changes in the order in which they happened, then [`Self::events`].
+    /// The changes in the order in which they happened, then [`Self::events`]. The value of a large
+    /// string that was changed in place is empty here; [`crate::History`] has it.
     pub fn iter(&self) -> impl Iterator<Item = Effect<'_>> {
         let changes = Change::all(&self.changes).map(Effect::Changed);
         changes.chain(self.events())

@@ -1,11 +1,12 @@
 //! The in-memory history of recent changes, from which watches are served and resumed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use stdx::{ByteSize, LogIndex};
 
 use crate::effects::Effects;
+use crate::patched::{Deferred, resolve, resolved_len};
 use crate::planted::{Planted, planted};
 
 /// The changes of one entry.
@@ -26,6 +27,43 @@ pub struct Piece {
     pub through: LogIndex,
 }
 
+/// A [`Piece`] that still lacks the values of large strings that were changed in place. Building
+/// them takes time, so a caller that holds a lock does it afterwards.
+#[derive(Clone, Debug)]
+pub struct UnresolvedPiece {
+    revisions: Vec<Retained>,
+    through: LogIndex,
+}
+
+#[derive(Clone, Debug)]
+struct Retained {
+    index: LogIndex,
+    changes: Bytes,
+    deferred: Box<[Deferred]>,
+}
+
+/// The share of the history that one chain of patches has.
+#[derive(Clone, Copy, Debug, Default)]
+struct ChainUse {
+    changes: usize,
+    bytes: u64,
+}
+
+impl UnresolvedPiece {
+    /// Builds the missing values.
+    #[must_use]
+    pub fn resolve(self) -> Piece {
+        let revisions = self.revisions.into_iter().map(|it| Revision {
+            index: it.index,
+            changes: resolve(it.changes, &it.deferred),
+        });
+        Piece {
+            revisions: revisions.collect(),
+            through: self.through,
+        }
+    }
+}
+
 /// The requested revisions are no longer retained.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the history before revision {} is gone", .first.get())]
@@ -42,7 +80,9 @@ pub struct History {
     first: LogIndex,
     /// The last one that was applied.
     through: LogIndex,
-    revisions: VecDeque<Revision>,
+    revisions: VecDeque<Retained>,
+    /// A chain takes its memory until the last of its changes is dropped.
+    chains: BTreeMap<usize, ChainUse>,
     bytes: u64,
     planted: Planted,
 }
@@ -56,6 +96,7 @@ impl History {
             first: applied.next(),
             through: applied,
             revisions: VecDeque::new(),
+            chains: BTreeMap::new(),
             bytes: 0,
             planted: Planted::default(),
         }
@@ -83,7 +124,7 @@ impl History {
         if effects.is_reset {
             self.begin_again(effects.index);
         } else {
-            self.push(effects.index, effects.changes.clone());
+            self.retain(effects.index, effects.changes.clone(), &effects.deferred);
         }
     }
 
@@ -102,6 +143,7 @@ impl History {
         self.first = applied.next();
         self.through = applied;
         self.revisions = VecDeque::new();
+        self.chains.clear();
         self.bytes = 0;
     }
 
@@ -117,6 +159,19 @@ impl History {
     ///
     /// When some of them are no longer kept.
     pub fn since(&self, from: LogIndex, bytes_max: usize) -> Result<Piece, HistoryGone> {
+        Ok(self.unresolved_since(from, bytes_max)?.resolve())
+    }
+
+    /// The quick part of [`Self::since`].
+    ///
+    /// # Errors
+    ///
+    /// When some of the revisions are no longer kept.
+    pub fn unresolved_since(
+        &self,
+        from: LogIndex,
+        bytes_max: usize,
+    ) -> Result<UnresolvedPiece, HistoryGone> {
         if from < self.first && !planted!(self.planted, WatchSkipsCompacted) {
             return Err(HistoryGone { first: self.first });
         }
@@ -127,23 +182,37 @@ impl History {
             if bytes >= bytes_max {
                 let through = revisions
                     .last()
-                    .map_or(self.through, |last: &Revision| last.index);
-                return Ok(Piece { revisions, through });
+                    .map_or(self.through, |last: &Retained| last.index);
+                return Ok(UnresolvedPiece { revisions, through });
             }
-            bytes += revision.changes.len();
+            bytes += resolved_len(&revision.changes, &revision.deferred);
             revisions.push(revision.clone());
         }
         let through = self.through;
-        Ok(Piece { revisions, through })
+        Ok(UnresolvedPiece { revisions, through })
     }
 
     fn push(&mut self, index: LogIndex, changes: Bytes) {
+        self.retain(index, changes, &[]);
+    }
+
+    fn retain(&mut self, index: LogIndex, changes: Bytes, deferred: &[Deferred]) {
         self.through = index;
         if changes.is_empty() {
             return;
         }
         self.bytes += changes.len() as u64;
-        self.revisions.push_back(Revision { index, changes });
+        for Deferred { value, .. } in deferred {
+            let chain = self.chains.entry(value.chain()).or_default();
+            let growth = value.chain_bytes().saturating_sub(chain.bytes);
+            (chain.changes, chain.bytes) = (chain.changes + 1, chain.bytes + growth);
+            self.bytes += growth;
+        }
+        self.revisions.push_back(Retained {
+            index,
+            changes,
+            deferred: deferred.into(),
+        });
         self.trim();
     }
 
@@ -153,6 +222,15 @@ impl History {
             let oldest = self.revisions.pop_front().expect("there are several");
             self.bytes -= oldest.changes.len() as u64;
             self.first = oldest.index.next();
+            for Deferred { value, .. } in &oldest.deferred {
+                let chain = self.chains.get_mut(&value.chain());
+                let chain = chain.expect("`retain` has counted this change");
+                chain.changes -= 1;
+                if chain.changes == 0 {
+                    self.bytes -= chain.bytes;
+                    self.chains.remove(&value.chain());
+                }
+            }
         }
     }
 }

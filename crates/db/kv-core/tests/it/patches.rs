@@ -1,0 +1,112 @@
+//! The history of large strings that are changed in place, against copies of their values.
+
+use bytes::BytesMut;
+use kv_core::{Change, Command, History, Recorded, Recording, Table, begin_payload};
+use stdx::{ByteSize, LogIndex, Prng};
+
+use crate::calls::{Replica, call};
+
+struct Watched {
+    replica: Replica,
+    changes: Recording,
+    history: History,
+}
+
+impl Watched {
+    fn new(history_bytes: ByteSize) -> Self {
+        Self {
+            replica: Replica::default(),
+            changes: Recording::default(),
+            history: History::new(history_bytes, LogIndex::ZERO),
+        }
+    }
+
+    /// Applies an entry. Returns the value of `key` after each command that changed it.
+    fn apply(&mut self, commands: &[(&[u8], Command<'_>)], copies: bool) -> Vec<Vec<u8>> {
+        let Replica(machine, table) = &mut self.replica;
+        let changes = &mut self.changes;
+        let (mut table, mut entry) = (Recorded { table, changes }, BytesMut::new());
+        begin_payload(&mut entry, machine.now_ms() + 1);
+        machine.apply_entry(&mut table, &entry, None).unwrap();
+        let mut values = Vec::new();
+        for (key, command) in commands {
+            let key = table.key(key);
+            let Ok(old) = table.get(key).map(|it| it.map(|it| it.meta.version));
+            let Ok(_) = machine.execute(&mut table, command, false);
+            let Ok(new) = table.get(key);
+            let new = new.filter(|it| copies && Some(it.meta.version) != old);
+            values.extend(new.map(|it| it.value.to_vec()));
+        }
+        let effects = self.changes.finish(self.history.next(), (false, false));
+        self.history.record(&effects);
+        values
+    }
+
+    fn values_since(&self, from: LogIndex) -> Vec<Vec<u8>> {
+        let revisions = self.history.since(from, usize::MAX).unwrap().revisions;
+        let changes = revisions.iter().flat_map(|it| Change::all(&it.changes));
+        let values = changes.filter_map(|change| match change {
+            Change::Put { value, .. } => Some(value.to_vec()),
+            _ => None,
+        });
+        values.collect()
+    }
+}
+
+#[test]
+fn a_watch_gets_every_value_from_any_retained_revision() {
+    let (mut prng, mut watched) = (Prng::from_seed(7), Watched::new(ByteSize::kib(60)));
+    let mut expected = Vec::new();
+    for round in 0..200 {
+        let lines: Vec<_> = (0..=prng.below(5))
+            .map(|_| {
+                let (key, at) = (*prng.choose(&["a", "b"]).unwrap(), prng.below(9_000));
+                let line = match prng.below(2) {
+                    0 => format!("setbit {key} {} 1", at * 8),
+                    _ => format!("bitfield {key} INCRBY u63 {} 77 SET u8 9 1", at * 8),
+                };
+                (key.as_bytes(), at, line, prng.below(40))
+            })
+            .collect();
+        let commands = lines.iter().map(|&(key, offset, ref line, choice)| {
+            let value = line.as_bytes();
+            let command = match choice {
+                0 => Command::Put(kv_core::Put::new(key, &[7; 5_000])),
+                1 => Command::Delete { keys: vec![key] },
+                2..12 => Command::SetRange { key, offset, value },
+                _ => call(line),
+            };
+            (key, command)
+        });
+        expected.push(watched.apply(&commands.collect::<Vec<_>>(), true));
+        assert!(watched.history.bytes() <= 60 << 10);
+        let oldest = watched.history.since(LogIndex::new(1), 0).err();
+        let first = oldest.map_or(1, |gone| gone.first.get());
+        let from = first + prng.below(round + 2 - first);
+        let values = expected[usize::try_from(from).unwrap() - 1..].concat();
+        assert!(
+            watched.values_since(LogIndex::new(from)) == values,
+            "{round}"
+        );
+    }
+}
+
+#[test]
+fn a_write_of_one_bit_retains_little_however_long_the_string_is() {
+    let mut watched = Watched::new(ByteSize::mib(64));
+    let lines: Vec<_> = (0..500).map(|it| format!("setbit b {it} 1")).collect();
+    watched.apply(&[(b"b", call("setbit b 2000000 1"))], false);
+    for line in &lines {
+        watched.apply(&[(b"b", call(line))], false);
+    }
+    assert!(watched.history.bytes() < 3 * 250_000);
+    let last = watched.values_since(LogIndex::new(501));
+    assert_eq!(
+        (last[0].len(), last[0][61], last[0][62]),
+        (250_001, 255, 240)
+    );
+
+    watched.history.limit(ByteSize::bytes(1_000));
+    watched.apply(&[(b"c", call("setbit c 0 1"))], false);
+    assert!(watched.history.bytes() < 100);
+}
