@@ -9,6 +9,8 @@
 use kv_core::layout::{header_len, put_header, split_value};
 use kv_core::{Kind, Meta, Patch, Splice};
 
+use crate::slim_bytes::SlimBytes;
+
 /// Changed since the last cut, in an epoch of even number; odd epochs use the next bit.
 pub(crate) const DIRTY_EVEN: u8 = 1;
 /// Changed since the last cut, in an epoch of odd number.
@@ -32,7 +34,7 @@ pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 40;
 
 /// A record or tombstone.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry(Box<[u8]>);
+pub(crate) struct Entry(SlimBytes);
 
 impl Entry {
     /// A record.
@@ -42,7 +44,7 @@ impl Entry {
         put_front(&mut bytes, flags, key);
         put_header(&mut bytes, meta);
         bytes.extend_from_slice(value);
-        Self(bytes.into_boxed_slice())
+        Self(bytes.into())
     }
 
     /// A record whose stored value is given.
@@ -50,7 +52,7 @@ impl Entry {
         let mut bytes = Vec::with_capacity(FRONT + key.len() + stored.len());
         put_front(&mut bytes, flags, key);
         bytes.extend_from_slice(stored);
-        Self(bytes.into_boxed_slice())
+        Self(bytes.into())
     }
 
     /// A key that does not exist.
@@ -77,7 +79,7 @@ impl Entry {
             self.resize(len);
         }
         self.0[0] = flags;
-        let (front, back) = self.0.split_at_mut(self.0.len() - value.len());
+        let (front, back) = self.0.split_at_mut(len - value.len());
         put_header(&mut &mut front[start..], meta);
         back.copy_from_slice(value);
         true
@@ -99,10 +101,8 @@ impl Entry {
     /// Edits the value, which has `value_len` bytes.
     #[inline]
     pub(crate) fn splice(&mut self, value_len: usize, splice: &Splice<'_>) {
-        let mut bytes = std::mem::take(&mut self.0).into_vec();
-        let offset = bytes.len() - value_len;
-        splice.apply(&mut bytes, offset);
-        self.0 = bytes.into_boxed_slice();
+        let offset = self.0.len() - value_len;
+        self.0.edit(|bytes| splice.apply(bytes, offset));
     }
 
     /// Reads a byte of each cache line of a page, so that the waits for them overlap.
@@ -114,10 +114,10 @@ impl Entry {
 
     /// Truncates the bytes or pads them with zeros.
     fn resize(&mut self, len: usize) {
-        let mut bytes = std::mem::take(&mut self.0).into_vec();
-        bytes.reserve_exact(len.saturating_sub(bytes.len()));
-        bytes.resize(len, 0);
-        self.0 = bytes.into_boxed_slice();
+        self.0.edit(|bytes| {
+            bytes.reserve_exact(len.saturating_sub(bytes.len()));
+            bytes.resize(len, 0);
+        });
     }
 
     #[inline]

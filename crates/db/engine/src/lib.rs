@@ -62,6 +62,7 @@ mod prefetch;
 mod preparation;
 mod recent_replies;
 mod rendezvous;
+mod slim_bytes;
 mod slot_removal;
 mod slots;
 mod snapshot;
