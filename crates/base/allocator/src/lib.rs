@@ -3,24 +3,42 @@
 //! In a crate of its own, because every allocation passes through the code made here, and the binary's own code is
 //! compiled without optimisation.
 
+use core::ffi::{c_int, c_long};
+use std::sync::LazyLock;
+
 use mimalloc::MiMalloc;
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
+/// `mi_option_purge_delay`. mimalloc never renumbers its options.
+const PURGE_DELAY: c_int = 15;
+
 #[expect(
     unsafe_code,
-    reason = "the `mimalloc` crate does not wrap this function"
+    reason = "the `mimalloc` crate does not wrap these functions"
 )]
-// SAFETY: this is its signature in mimalloc.h, and any thread may call it at any time.
+// SAFETY: these are their signatures in mimalloc.h, and they accept any argument. An option is one
+// aligned word, so a thread that allocates meanwhile reads its old or its new value.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+    safe fn mi_option_get(option: c_int) -> c_long;
+    safe fn mi_option_set(option: c_int, value: c_long);
 }
 
 /// Returns memory that has been free for a second to the system. mimalloc does that only in the
 /// course of allocating, so a process that goes idle after a burst keeps its peak size.
 pub fn release_free_memory() {
     mi_collect(false);
+}
+
+/// Makes freed memory return to the system at once, or again after the usual delay.
+///
+/// The first is slow, but a large buffer is then not reused for pages that stay mostly empty.
+pub fn release_without_delay(is_immediate: bool) {
+    static USUAL_MS: LazyLock<c_long> = LazyLock::new(|| mi_option_get(PURGE_DELAY));
+    let usual_ms = *USUAL_MS;
+    mi_option_set(PURGE_DELAY, if is_immediate { 0 } else { usual_ms });
 }
 
 /// Allows or forbids new transparent huge pages in this process, unless it was started with them

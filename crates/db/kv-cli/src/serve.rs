@@ -106,7 +106,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     allow_many_files();
     // Before the node, which counts from its start.
     let recorder = Recorder::install().context("metrics cannot be collected")?;
-    let mut node = Node::start(config)
+    let mut node = memory::start_small(Node::start(config))
         .await
         .with_context(|| format!("cannot start node {id}"))?;
     let frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;

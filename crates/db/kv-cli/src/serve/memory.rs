@@ -4,28 +4,49 @@
 //! its peak size. And with transparent huge pages, Linux refills what was released in the
 //! background. They save CPU time while the heap grows, so they are forbidden only in between.
 
+use core::pin::pin;
 use core::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
-const INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// A node that takes longer to start is loading data.
+const EMPTY_START: Duration = Duration::from_millis(500);
 
 /// The fewest applied bytes in an interval of a burst.
-const BURST_BYTES_MIN: u64 = 256 << 10;
+const BURST_BYTES_MIN: u64 = 64 << 10;
 
 /// A burst ends after this many intervals with fewer.
-const BURST_END: u32 = 4;
+const BURST_END: u32 = 20;
 
-/// Detects the beginning and the end of bursts. A start counts as one.
-#[derive(Default)]
+/// Detects the beginning and the end of bursts.
 struct Bursts {
     applied_bytes: u64,
     quiet_intervals: u32,
 }
 
+/// Runs the start of a node so that an empty one stays small: 10 MB of heap instead of 40 MB.
+///
+/// Each thread takes a page for every size class that it uses. Such pages are mostly empty, but
+/// wholly resident if they lie in a huge page, or in the freed buffer of the log's recovery.
+pub(super) async fn start_small<T>(start: impl Future<Output = T>) -> T {
+    let mut start = pin!(start);
+    allocator::allow_huge_pages(false);
+    allocator::release_without_delay(true);
+    let quick = timeout(EMPTY_START, &mut start).await;
+    allocator::release_without_delay(false);
+    if let Ok(started) = quick {
+        return started;
+    }
+    allocator::allow_huge_pages(true);
+    start.await
+}
+
 /// Runs forever. `applied_bytes` counts those of the node's log entries.
 pub(super) async fn manage(applied_bytes: impl Fn() -> u64) {
-    let (mut bursts, mut ticks) = (Bursts::default(), interval(INTERVAL));
+    let (mut bursts, mut ticks) = (Bursts::NONE, interval(INTERVAL));
+    allocator::allow_huge_pages(false);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -37,6 +58,11 @@ pub(super) async fn manage(applied_bytes: impl Fn() -> u64) {
 }
 
 impl Bursts {
+    const NONE: Self = Self {
+        applied_bytes: 0,
+        quiet_intervals: BURST_END,
+    };
+
     /// Ends an interval. Returns `Some(true)` if a burst begins, and `Some(false)` if one ends.
     const fn observe(&mut self, applied_bytes: u64) -> Option<bool> {
         let was_burst = self.quiet_intervals < BURST_END;
@@ -60,13 +86,15 @@ mod tests {
 
     #[test]
     fn a_burst_outlasts_a_short_pause() {
-        let (mut bursts, mut total) = (Bursts::default(), 0);
-        let megabytes = [0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0];
-        let changes = megabytes.into_iter().enumerate().filter_map(|(nth, it)| {
-            total += (it << 20) + 100;
+        let (mut bursts, mut total) = (Bursts::NONE, 0);
+        let changes = (0..100).filter_map(|nth| {
+            total += match nth == 5 || nth == 5 + BURST_END {
+                true => BURST_BYTES_MIN,
+                false => 100,
+            };
             Some((nth, bursts.observe(total)?))
         });
-        let expected = [(3, false), (5, true), (13, false)];
+        let expected = [(5, true), (5 + 2 * BURST_END, false)];
         assert_eq!(changes.collect::<Vec<_>>(), expected);
     }
 }
