@@ -66,6 +66,7 @@ pub enum Change<'a> {
 /// ```
 ///
 /// A keyspace event has the same form, with the filter as its version and its name as its value.
+/// Watches of remote groups send these bytes between nodes, so the form is a wire format.
 #[derive(Debug, Default)]
 pub struct Recording {
     changes: Vec<u8>,

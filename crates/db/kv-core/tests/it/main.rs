@@ -14,6 +14,7 @@ mod locks;
 mod once;
 mod opcodes;
 mod overlay;
+mod pages;
 mod patches;
 mod restore;
 mod runs;
