@@ -46,7 +46,7 @@ mod systems;
 enum Bench {
     /// Every ratio of the summary in docs/benchmarks.md; fails if one has dropped by over 15 %.
     All,
-    /// The database beside Valkey and etcd.
+    /// The database beside Redis, Valkey and etcd.
     Kv,
     /// Prefix listings, KEYS and DBSIZE on many keys, and what they cost writers.
     Listing,

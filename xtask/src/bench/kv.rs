@@ -1,4 +1,4 @@
-//! The database beside Valkey and etcd.
+//! The database beside Redis, Valkey and etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ const GRPC_CONNECTIONS: u32 = 4;
 /// Rows that are measured together.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Rows {
-    /// SET and GET beside Valkey, also over TLS.
+    /// SET and GET beside Redis, also over TLS.
     Redis,
     /// Puts through gRPC beside etcd.
     Puts,
@@ -92,7 +92,8 @@ impl Load {
 
     fn of(system: System) -> Vec<Self> {
         let mut loads = match system {
-            System::Valkey => [&Self::RESP[..], &Self::ENCRYPTED].concat(),
+            System::Redis => [&Self::RESP[..], &Self::ENCRYPTED].concat(),
+            System::Valkey => Vec::new(),
             System::Etcd3 => vec![Self::GrpcPut, Self::Transaction, Self::Lock],
             System::Kontiki1 => [&Self::RESP[..], &Self::ENCRYPTED].concat(),
             System::Kontiki3 => [&Self::RESP[..], &Self::GRPC, &Self::PROMISED].concat(),
@@ -117,7 +118,7 @@ impl Load {
         }
     }
 
-    /// About five seconds of work for Valkey.
+    /// About five seconds of work for Redis.
     fn redis(self, quick: bool) -> Option<RedisLoad> {
         let (command, pipeline, requests) = match self {
             Self::Get => ("get", 1, 400_000),
@@ -260,7 +261,7 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let programs = Programs::build()?;
     let tools = Tools::new(programs.loader.clone());
     let mut systems = vec![
-        (System::Valkey, &[GetPipelined, SetPipelined][..]),
+        (System::Redis, &[GetPipelined, SetPipelined][..]),
         (System::Kontiki3, &[GetPipelined, SetPipelined, GrpcPut]),
         (System::Kontiki1, &[SetPipelined]),
         (System::Etcd3, &[GrpcPut]),
@@ -296,7 +297,8 @@ fn session(
     let first = !results.memory.contains_key(&system);
     let has_memory = wants(args, Rows::Redis) || wants(args, Rows::Puts);
     let needs_keys = |rows: &Rows| !matches!(rows, Rows::Collections | Rows::Memory);
-    if system != System::Etcd3 && (args.rows.is_empty() || args.rows.iter().any(needs_keys)) {
+    let needs_keys = args.rows.is_empty() || args.rows.iter().any(needs_keys);
+    if system != System::Etcd3 && needs_keys {
         fill(programs, &running)?;
         if has_memory {
             results

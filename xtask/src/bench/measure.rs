@@ -118,7 +118,9 @@ impl Tools {
     }
 
     fn counted(&self, pids: &[u32], program: &Path, words: &[String]) -> Result<Measured> {
-        let counts = env::temp_dir().join(format!("kontiki-bench-{}.perf", process::id()));
+        // Several servers may be measured at once.
+        let server = pids.first().copied().unwrap_or(0);
+        let counts = env::temp_dir().join(format!("kontiki-bench-{}-{server}.perf", process::id()));
         let mut command = if self.perf {
             let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
             let mut perf = Command::new("perf");

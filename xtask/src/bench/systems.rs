@@ -25,8 +25,9 @@ pub(crate) enum System {
     /// Kontiki, one node.
     #[value(name = "kontiki1")]
     Kontiki1,
-    /// Valkey, one process, every write synced before it is acknowledged.
-    #[value(alias = "redis")]
+    /// Redis, one process, every write synced before it is acknowledged.
+    Redis,
+    /// Valkey, with the same settings. It is the peer for collections and scripts.
     Valkey,
     /// etcd, three nodes.
     #[value(name = "etcd3")]
@@ -34,12 +35,19 @@ pub(crate) enum System {
 }
 
 impl System {
-    pub(crate) const ALL: [Self; 4] = [Self::Valkey, Self::Kontiki3, Self::Kontiki1, Self::Etcd3];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Redis,
+        Self::Valkey,
+        Self::Kontiki3,
+        Self::Kontiki1,
+        Self::Etcd3,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Kontiki3 => "Kontiki, 3 nodes",
             Self::Kontiki1 => "Kontiki, 1 node",
+            Self::Redis => "Redis, appendfsync always",
             Self::Valkey => "Valkey, appendfsync always",
             Self::Etcd3 => "etcd, 3 nodes",
         }
@@ -48,6 +56,7 @@ impl System {
     /// Whether it can run here; says what is skipped if not.
     pub(crate) fn is_available(self) -> bool {
         let (program, packages) = match self {
+            Self::Redis => ("redis-server", "redis-server"),
             Self::Valkey => ("valkey-server", "Valkey 9 (conda-forge: valkey-server)"),
             Self::Etcd3 => ("etcd", "etcd-server etcd-client"),
             Self::Kontiki1 | Self::Kontiki3 => return true,
@@ -190,7 +199,8 @@ impl Programs {
     /// Starts the processes of a system that was killed, on the data it has.
     pub(crate) fn start_again(&self, running: &mut Running) -> Result<()> {
         match running.system {
-            System::Valkey => start_valkey(running, &self.certificates),
+            System::Redis => start_redis(running, "redis-server", &self.certificates),
+            System::Valkey => start_redis(running, "valkey-server", &self.certificates),
             System::Etcd3 => start_etcd(running),
             System::Kontiki1 => self.start_kontiki(running, 1),
             System::Kontiki3 => self.start_kontiki(running, 3),
@@ -342,10 +352,10 @@ fn start_etcd(running: &mut Running) -> Result<()> {
     Ok(())
 }
 
-fn start_valkey(running: &mut Running, certificates: &Certificates) -> Result<()> {
+fn start_redis(running: &mut Running, program: &str, certificates: &Certificates) -> Result<()> {
     let port = running.base_port;
     let (encrypted, node) = (certificates.at(port + 1), certificates.node());
-    let mut command = Command::new("valkey-server");
+    let mut command = Command::new(program);
     command
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
         .arg(&running.directory)
@@ -367,10 +377,10 @@ fn start_valkey(running: &mut Running, certificates: &Certificates) -> Result<()
         .arg(node.join("tls.key"));
     let log = running.directory.join("log");
     running.servers.push(Server::start(&mut command, &log)?);
-    wait_until("valkey", || {
+    wait_until(program, || {
         ensure!(
             !running.servers[0].has_ended()?,
-            "valkey-server ended: see its log"
+            "{program} ended: see its log"
         );
         let ping = Command::new("redis-cli")
             .args(["-p", &port.to_string(), "ping"])

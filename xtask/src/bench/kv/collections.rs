@@ -1,25 +1,26 @@
 //! Collections and scripts beside Valkey: their loads, their memory, and the two tables.
 
+use std::panic::resume_unwind;
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::bench::BenchArgs;
-use crate::bench::kv::table::{command, pair, valkey_version};
+use crate::bench::kv::table::{command, pair};
 use crate::bench::kv::{CLIENTS, Load, PIPELINE, Results, Rows};
 use crate::bench::measure::{RedisLoad, Sample, Tools};
 use crate::bench::process::resident_bytes;
 use crate::bench::report::{Row, Table, number};
 use crate::bench::systems::System::{self, Kontiki1, Kontiki3, Valkey};
 use crate::bench::systems::{Programs, Running};
+use crate::bench::{BenchArgs, version_of};
 
 /// The range of `__rand_int__`: so large that nearly every member is new, and pops find one.
 const NAMES: u64 = 2_000_000_000;
 
-const WRITES: u64 = 500_000;
-const READS: u64 = 100_000;
+const WRITES: u64 = 300_000;
+const READS: u64 = 50_000;
 
 /// The elements of a read's reply, and of the list and sorted set that it reads.
 const REPLY_ELEMENTS: usize = 100;
@@ -69,7 +70,7 @@ impl Work {
         match system {
             Valkey | Kontiki3 => [&Self::WRITES[..], &Self::READS, &[Self::Script]].concat(),
             Kontiki1 => [&Self::WRITES[..], &[Self::Script]].concat(),
-            System::Etcd3 => Vec::new(),
+            System::Redis | System::Etcd3 => Vec::new(),
         }
     }
 
@@ -154,6 +155,11 @@ fn ask(port: u16, words: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
+fn valkey_version() -> String {
+    let version = version_of("valkey-server", &["--version"]);
+    version.split(" sha").next().unwrap_or_default().to_owned()
+}
+
 pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
     let mut cases = Vec::new();
     for (system, nodes, aim) in [(Kontiki1, "1 node", 1.0), (Kontiki3, "3 nodes", 0.7)] {
@@ -214,18 +220,13 @@ pub(super) fn memory(programs: &Programs, systems: &[System], args: &BenchArgs) 
     ] {
         let count = scaled(count, args.quick);
         let what = format!("{} {what}", number(Some(count as f64)));
-        let megabytes = |system: System| -> Result<Option<f64>> {
-            if !systems.contains(&system) {
-                return Ok(None);
-            }
-            eprintln!("memory of {what}: {}", system.name());
-            let running = programs.start(system)?;
-            let port = running.resp_port.context("the system speaks RESP")?;
-            tools.redis_benchmark_of(&running.pids(), port, &load(PIPELINE, count), line)?;
-            thread::sleep(REST);
-            Ok(Some(resident_bytes(&running.pids()) as f64 / 1e6))
-        };
-        let both = (megabytes(Kontiki1)?, megabytes(Valkey)?);
+        eprintln!("memory of {what}");
+        let start = |system| systems.contains(&system).then(|| programs.start(system));
+        let both = [start(Kontiki1).transpose()?, start(Valkey).transpose()?];
+        fill_together(&tools, both.iter().flatten(), &load(PIPELINE, count), line)?;
+        thread::sleep(REST);
+        let megabytes = |running: &Running| resident_bytes(&running.pids()) as f64 / 1e6;
+        let both = both.each_ref().map(|it| it.as_ref().map(megabytes)).into();
         let row = Row::at_most(&what, both, "Valkey", "MB");
         rows.push(Row {
             aim: format!("<= {MEMORY_AIM:.1} x"),
@@ -245,5 +246,26 @@ pub(super) fn memory(programs: &Programs, systems: &[System], args: &BenchArgs) 
         ),
         rows,
         command: command(args, &[Rows::Memory]),
+    })
+}
+
+/// Loads several systems at the same time, which halves the wait.
+fn fill_together<'a>(
+    tools: &Tools,
+    systems: impl Iterator<Item = &'a Running>,
+    load: &RedisLoad,
+    line: &str,
+) -> Result<()> {
+    thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for running in systems {
+            let port = running.resp_port.context("the system speaks RESP")?;
+            let pids = running.pids();
+            threads.push(scope.spawn(move || tools.redis_benchmark_of(&pids, port, load, line)));
+        }
+        for thread in threads {
+            thread.join().unwrap_or_else(|it| resume_unwind(it))?;
+        }
+        Ok(())
     })
 }

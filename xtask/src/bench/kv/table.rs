@@ -13,7 +13,7 @@ use crate::bench::kv::{
 };
 use crate::bench::measure::Sample;
 use crate::bench::report::{Row, Table, median};
-use crate::bench::systems::System::{self, Etcd3, Kontiki1, Kontiki3, Valkey};
+use crate::bench::systems::System::{self, Etcd3, Kontiki1, Kontiki3, Redis};
 use crate::bench::{BenchArgs, version_of};
 
 /// What this table needs.
@@ -48,71 +48,71 @@ const SPEEDS: [Pair; 14] = [
     pair(
         "SET, 3 nodes, pipeline 16",
         Kontiki3,
-        Valkey,
+        Redis,
         SetPipelined,
         Some(0.5),
     ),
     pair(
         "SET, 1 node, pipeline 16",
         Kontiki1,
-        Valkey,
+        Redis,
         SetPipelined,
         Some(1.0),
     ),
     pair(
         "SET, 3 nodes, no pipelining",
         Kontiki3,
-        Valkey,
+        Redis,
         Set,
         Some(0.6),
     ),
-    pair("SET, 1 node, no pipelining", Kontiki1, Valkey, Set, None),
+    pair("SET, 1 node, no pipelining", Kontiki1, Redis, Set, None),
     pair(
         "GET at the leader of 3, no pipelining",
         Kontiki3,
-        Valkey,
+        Redis,
         Get,
         Some(0.9),
     ),
     pair(
         "GET at the leader of 3, pipeline 16",
         Kontiki3,
-        Valkey,
+        Redis,
         GetPipelined,
         Some(0.9),
     ),
     pair(
         "GET, 1 node, pipeline 16",
         Kontiki1,
-        Valkey,
+        Redis,
         GetPipelined,
         None,
     ),
     pair(
         "GET over TLS, 1 node, pipeline 16",
         Kontiki1,
-        Valkey,
+        Redis,
         GetEncrypted,
         Some(1.0),
     ),
     pair(
         "SET over TLS, 1 node, pipeline 16",
         Kontiki1,
-        Valkey,
+        Redis,
         SetEncrypted,
         Some(1.0),
     ),
     pair(
         "alternating SET and GET on one connection, 3 nodes",
         Kontiki3,
-        Valkey,
+        Redis,
         Pairs,
         Some(0.5),
     ),
     pair(
         "alternating SET and GET on one connection, 1 node",
         Kontiki1,
-        Valkey,
+        Redis,
         Pairs,
         Some(0.5),
     ),
@@ -142,36 +142,36 @@ const COSTS: [Pair; 7] = [
     pair(
         "SET, 3 nodes, pipeline 16",
         Kontiki3,
-        Valkey,
+        Redis,
         SetPipelined,
         None,
     ),
     pair(
         "SET, 1 node, pipeline 16",
         Kontiki1,
-        Valkey,
+        Redis,
         SetPipelined,
         None,
     ),
-    pair("SET, 3 nodes, no pipelining", Kontiki3, Valkey, Set, None),
+    pair("SET, 3 nodes, no pipelining", Kontiki3, Redis, Set, None),
     pair(
         "GET at the leader of 3, pipeline 16",
         Kontiki3,
-        Valkey,
+        Redis,
         GetPipelined,
         None,
     ),
     pair(
         "GET over TLS, 1 node, pipeline 16",
         Kontiki1,
-        Valkey,
+        Redis,
         GetEncrypted,
         None,
     ),
     pair(
         "SET over TLS, 1 node, pipeline 16",
         Kontiki1,
-        Valkey,
+        Redis,
         SetEncrypted,
         None,
     ),
@@ -186,7 +186,8 @@ const COSTS: [Pair; 7] = [
 
 fn short(system: System) -> &'static str {
     match system {
-        Valkey => "Valkey",
+        Redis => "Redis",
+        System::Valkey => "Valkey",
         Etcd3 => "etcd, 3 nodes",
         Kontiki1 | Kontiki3 => system.name(),
     }
@@ -242,7 +243,7 @@ impl Results {
         let row = |what, ours, peer| Row::at_most(what, (of(ours), of(peer)), short(peer), "MB");
         [
             row("memory, 1 M keys of 64 B, all 3 nodes", Kontiki3, Etcd3),
-            row("memory, 1 M keys of 64 B, 1 node", Kontiki1, Valkey).reported(),
+            row("memory, 1 M keys of 64 B, 1 node", Kontiki1, Redis).reported(),
         ]
     }
 
@@ -314,19 +315,15 @@ pub(super) fn command(args: &BenchArgs, rows: &[Rows]) -> String {
     )
 }
 
-pub(super) fn valkey_version() -> String {
-    let version = version_of("valkey-server", &["--version"]);
-    version.split(" sha").next().unwrap_or_default().to_owned()
-}
-
 fn method(ciphers: &BTreeSet<String>) -> String {
     let cipher = ciphers.first().map_or("TLS", String::as_str);
-    let valkey = valkey_version();
+    let redis = version_of("redis-server", &["--version"]);
+    let redis = redis.split(" sha").next().unwrap_or_default();
     let etcd = version_of("etcd", &["--version"]);
     format!(
         "Every system syncs each write to disk before acknowledging it; clusters sync\n\
          on a majority. Servers and client share one machine and replicate over\n\
-         loopback, so the figures include no real network latency. Valkey is one process\n\
+         loopback, so the figures include no real network latency. Redis is one process\n\
          without replicas (`--appendonly yes --appendfsync always`), which is a weaker\n\
          guarantee.\n\
          \n\
@@ -339,6 +336,6 @@ fn method(ciphers: &BTreeSet<String>) -> String {
          \n\
          CPU time and memory are totals over all server processes. Fsyncs are the calls\n\
          of `fdatasync`, `fsync` and `sync_file_range` counted by perf. Over TLS both\n\
-         use {cipher}. Versions: {valkey}; {etcd}."
+         use {cipher}. Versions: {redis}; {etcd}."
     )
 }
