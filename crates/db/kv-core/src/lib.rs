@@ -46,6 +46,7 @@ pub mod codec;
 pub mod collections;
 pub mod command;
 pub mod database;
+mod edits;
 pub mod effects;
 mod events;
 mod execution;

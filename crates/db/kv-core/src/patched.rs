@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
-use crate::table::Patch;
+use crate::edits::Patch;
 
 /// Shorter strings are copied.
 pub(crate) const PATCHED_BYTES_MIN: usize = 4 << 10;

@@ -5,7 +5,7 @@ use core::ops::Range;
 use hashbrown::HashTable;
 
 use super::node::Node;
-use crate::table::Splice;
+use crate::edits::Splice;
 
 /// The hash tag of a collection's slot, and a hash that is unique within the slot.
 pub(super) type Id = [u8; 18];

@@ -14,8 +14,8 @@ use core::ops::Range;
 
 use smallvec::SmallVec;
 
+use crate::edits::Splice;
 use crate::layout::split_varint;
-use crate::table::Splice;
 
 /// A node with more bytes or entries is split. Only a single element can exceed the bytes.
 pub(super) const NODE_BYTES_MAX: usize = 1_024;
