@@ -11,6 +11,11 @@ use crate::config::Config;
 use crate::error::ExecuteError;
 use crate::host::{Host, Notice};
 
+/// An entry takes no further submission once it has this many commands. Replies leave entry by
+/// entry, so the frontends work while the rest of the batch is applied. The entries of a batch
+/// still share one fsync.
+const ENTRY_COMMANDS_TARGET: usize = 200;
+
 /// Submissions that are queued until the previous entry is applied.
 pub(super) struct Queued<W> {
     pub(super) submissions: Vec<(W, Batch)>,
@@ -167,12 +172,15 @@ impl<H: Host> Group<H> {
 
     fn pack(&mut self, now: Instant, submissions: Vec<(H::Writer, Batch)>) {
         let mut waiting: Vec<(H::Writer, Batch)> = Vec::with_capacity(submissions.len());
-        let mut bytes = 0;
+        let (mut bytes, mut commands) = (0, 0);
         for (writer, batch) in submissions {
-            if bytes > 0 && bytes + batch.bytes().len() > self.config.entry_target {
+            let is_full = bytes + batch.bytes().len() > self.config.entry_target
+                || commands >= ENTRY_COMMANDS_TARGET;
+            if bytes > 0 && is_full {
                 self.propose_entry(now, &mut waiting, bytes);
-                bytes = 0;
+                (bytes, commands) = (0, 0);
             }
+            commands += batch.len();
             bytes += batch.bytes().len();
             waiting.push((writer, batch));
         }

@@ -61,6 +61,20 @@ fn nothing_gathers_beyond_the_delay_and_no_entry_beyond_its_target() {
 }
 
 #[test]
+fn a_batch_of_many_commands_is_split_between_submissions() {
+    let mut trio = Trio::new(Config {
+        entry_target: 1 << 20,
+        ..CONFIG
+    });
+    for (writer, commands) in [(1, 1), (2, 150), (3, 50), (4, 250), (5, 1)] {
+        trio.submit(0, writer, commands);
+    }
+    trio.pass(Duration::ZERO);
+    assert_eq!(trio.groups[0].host.entries, [1, 2, 1, 1]);
+    assert_eq!(trio.groups[0].host.writes.len(), 5);
+}
+
+#[test]
 fn a_follower_gives_commands_back_and_names_the_leader() {
     let mut trio = Trio::new(CONFIG);
     trio.submit(1, 1, 1);
