@@ -197,6 +197,6 @@ impl Connection {
         let now = Instant::now();
         stats.spend(index, now - since);
         stats.reads.record(now - self.arrived);
-        self.took(now - began);
+        self.took_reading(now - began);
     }
 }
