@@ -7,7 +7,9 @@
 //! With a young record's four-byte header that is 7 bytes beside key and value.
 
 use kv_core::layout::{header_len, put_header, split_value};
-use kv_core::{Kind, Meta, Patch};
+use kv_core::{Kind, Meta, Patch, Splice};
+
+use crate::slim_bytes::SlimBytes;
 
 /// Changed since the last cut, in an epoch of even number; odd epochs use the next bit.
 pub(crate) const DIRTY_EVEN: u8 = 1;
@@ -22,13 +24,17 @@ const DIRTY: u8 = DIRTY_EVEN | DIRTY_ODD;
 /// The bytes before the key.
 const FRONT: usize = 3;
 
+const CACHE_LINE_BYTES: usize = 64;
+/// The cache lines of an ordinary page and its key.
+const PAGE_LINES_MAX: usize = 17;
+
 /// What an entry costs beside its own bytes: its place in a hash table that is half to
 /// seven eighths full, and the allocator's rounding.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 40;
 
 /// A record or tombstone.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry(Box<[u8]>);
+pub(crate) struct Entry(SlimBytes);
 
 impl Entry {
     /// A record.
@@ -38,7 +44,7 @@ impl Entry {
         put_front(&mut bytes, flags, key);
         put_header(&mut bytes, meta);
         bytes.extend_from_slice(value);
-        Self(bytes.into_boxed_slice())
+        Self(bytes.into())
     }
 
     /// A record whose stored value is given.
@@ -46,7 +52,7 @@ impl Entry {
         let mut bytes = Vec::with_capacity(FRONT + key.len() + stored.len());
         put_front(&mut bytes, flags, key);
         bytes.extend_from_slice(stored);
-        Self(bytes.into_boxed_slice())
+        Self(bytes.into())
     }
 
     /// A key that does not exist.
@@ -73,7 +79,7 @@ impl Entry {
             self.resize(len);
         }
         self.0[0] = flags;
-        let (front, back) = self.0.split_at_mut(self.0.len() - value.len());
+        let (front, back) = self.0.split_at_mut(len - value.len());
         put_header(&mut &mut front[start..], meta);
         back.copy_from_slice(value);
         true
@@ -92,12 +98,26 @@ impl Entry {
         true
     }
 
+    /// Edits the value, which has `value_len` bytes.
+    #[inline]
+    pub(crate) fn splice(&mut self, value_len: usize, splice: &Splice<'_>) {
+        let offset = self.0.len() - value_len;
+        self.0.edit(|bytes| splice.apply(bytes, offset));
+    }
+
+    /// Reads a byte of each cache line of a page, so that the waits for them overlap.
+    #[inline]
+    pub(crate) fn warm_page(&self) {
+        let lines = self.0.chunks(CACHE_LINE_BYTES).take(PAGE_LINES_MAX);
+        std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
+    }
+
     /// Truncates the bytes or pads them with zeros.
     fn resize(&mut self, len: usize) {
-        let mut bytes = std::mem::take(&mut self.0).into_vec();
-        bytes.reserve_exact(len.saturating_sub(bytes.len()));
-        bytes.resize(len, 0);
-        self.0 = bytes.into_boxed_slice();
+        self.0.edit(|bytes| {
+            bytes.reserve_exact(len.saturating_sub(bytes.len()));
+            bytes.resize(len, 0);
+        });
     }
 
     #[inline]

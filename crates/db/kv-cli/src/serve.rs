@@ -21,6 +21,7 @@ use crate::error::Hint;
 use crate::up::SHAPE_FILE;
 
 mod frontends;
+mod memory;
 
 use frontends::Frontends;
 
@@ -105,7 +106,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     allow_many_files();
     // Before the node, which counts from its start.
     let recorder = Recorder::install().context("metrics cannot be collected")?;
-    let mut node = Node::start(config)
+    let mut node = memory::start_small(Node::start(config))
         .await
         .with_context(|| format!("cannot start node {id}"))?;
     let frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;
@@ -124,7 +125,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
                 data_dir.display()
             );
         }
-        pending::<()>().await;
+        memory::manage(|| handle.monitor().applied_bytes()).await;
     };
     let mut together = false;
     let failure = tokio::select! {

@@ -6,6 +6,7 @@
 
 use crate::changes::Change;
 use crate::database::{self, Counts};
+pub use crate::edits::{Patch, Splice};
 use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
@@ -20,34 +21,6 @@ pub struct Record<'a> {
     pub meta: Meta,
     /// The value.
     pub value: &'a [u8],
-}
-
-/// Changes to some bytes of a string.
-#[derive(Clone, Copy, Debug)]
-pub struct Patch<'a> {
-    /// The new length, which is at least the old one. The string is padded with zeros.
-    pub length: usize,
-    /// Offsets, and the bytes to write there. They lie within `length`.
-    pub parts: &'a [(usize, &'a [u8])],
-}
-
-impl Patch<'_> {
-    /// Writes the parts into a string that has the new length.
-    pub fn write(&self, value: &mut [u8]) {
-        for (offset, bytes) in self.parts {
-            value[*offset..][..bytes.len()].copy_from_slice(bytes);
-        }
-    }
-
-    /// A patched copy of a string.
-    #[must_use]
-    pub fn applied_to(&self, old: &[u8]) -> Vec<u8> {
-        let mut value = Vec::with_capacity(self.length);
-        value.extend_from_slice(old);
-        value.resize(self.length, 0);
-        self.write(&mut value);
-        value
-    }
 }
 
 /// Storage of records, one writer.
@@ -161,6 +134,19 @@ pub trait Table {
     ) -> Result<(), Self::Error> {
         let value = patch.applied_to(self.get(key)?.map_or(&[], |record| record.value));
         self.put(key, meta, &value)
+    }
+
+    /// Edits an existing page, in place if the table can.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read or written.
+    fn splice(&mut self, key: Self::Key<'_>, splice: &Splice<'_>) -> Result<(), Self::Error> {
+        let Some(Record { meta, value }) = self.get(key)? else {
+            return Ok(());
+        };
+        let page = splice.applied_to(value);
+        self.put(key, meta, &page)
     }
 
     /// Writes a string without deadline whatever was there before: what most commands do,

@@ -187,13 +187,18 @@ const COSTS: [Pair; 7] = [
 fn short(system: System) -> &'static str {
     match system {
         Redis => "Redis",
+        System::Valkey => "Valkey",
         Etcd3 => "etcd, 3 nodes",
         Kontiki1 | Kontiki3 => system.name(),
     }
 }
 
 impl Results {
-    fn median(&self, key: (System, Load), of: impl Fn(&Sample) -> Option<f64>) -> Option<f64> {
+    pub(super) fn median(
+        &self,
+        key: (System, Load),
+        of: impl Fn(&Sample) -> Option<f64>,
+    ) -> Option<f64> {
         median(self.samples.get(&key)?.iter().filter_map(of).collect())
     }
 
