@@ -204,7 +204,9 @@ fn an_unfinished_file_leaves_nothing_behind_and_both_ends_say_so() {
         let header = Bytes::from_static(br#"{"kontiki_file":1,"bytes":9}"#);
         client.write(header).await.unwrap();
         client.write(Bytes::from_static(b"half")).await.unwrap();
-        // Another one is refused only once a file is on its way.
+        // Another sender is refused only once the receiver has read the header.
+        let has_begun = async || to.with_added_extension("part").exists();
+        testkit::clock::eventually(testkit::DEADLINE, "the partial file", has_begun).await;
         let other = connect(&receiver).await;
         other.write(Bytes::from_static(b"x")).await.unwrap();
         let refused = other.read().await.unwrap();
