@@ -18,7 +18,8 @@ pub(super) const METHOD: &str = "\
 The input is gensort-style records of 100 bytes with random ten-character keys,\n\
 in the page cache. Kontiki has two slots of 256 MiB and the default\n\
 `--split-size`, GNU sort runs with `--parallel=2 -S 512M` in the C locale, and\n\
-Spark has a 2 GiB heap. Only Kontiki syncs its output.";
+Spark has a 2 GiB heap. Only Kontiki syncs its output. All three run in every\n\
+round, because the first is often slower than the rest.";
 
 const SPARK: &str = r"
 import sys, time
@@ -64,7 +65,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
         let input = input.clone();
         systems.push(System {
             name: "Spark",
-            pace: Pace::Once,
+            pace: Pace::EveryRound,
             run: Box::new(move || {
                 let output = bench.fresh("sort-Spark")?;
                 python::number(&python, SPARK, &[&input, &output])
