@@ -31,7 +31,7 @@ impl Panel {
             .margin(10)
             .x_label_area_size(38)
             .y_label_area_size(if top < 100.0 { 42 } else { 62 })
-            .build_cartesian_2d(0.0..right * 1.05, 0.0..top * 1.25)?;
+            .build_cartesian_2d(0.0..right * 1.05, 0.0..top * 1.5)?;
         chart
             .configure_mesh()
             .disable_x_mesh()
