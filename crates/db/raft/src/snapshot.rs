@@ -258,9 +258,12 @@ impl Raft {
                     .snapshot
                     .as_ref()
                     .is_some_and(|(id, _)| *id == reply.snapshot);
-                // Not while a piece is being read, or a repeated answer would send it twice.
-                if same && !sending.reading {
-                    sending.offset = offset;
+                if !same || sending.reading {
+                    return;
+                }
+                // Only progress triggers a chunk; the timer retransmits. A chunk in reply to a
+                // duplicate acknowledgement would duplicate every later chunk too.
+                if mem::replace(&mut sending.offset, offset) < offset {
                     let action = sending.next_chunk(from, floor, self.now, &self.config);
                     self.snapshot_actions.push_back(action);
                 }

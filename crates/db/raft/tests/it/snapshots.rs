@@ -1,7 +1,7 @@
 //! What becomes of a snapshot when a disk can't do what it should, or pieces come twice or too late.
 
 use raft::{
-    ChunkRead, Config, HardState, Message, Raft, SnapshotAction, SnapshotFailure, SnapshotId,
+    ChunkRead, Config, HardState, Message, Raft, SnapshotAction, SnapshotFailure, SnapshotId, SnapshotOutcome,
 };
 use stdx::Instant;
 
@@ -177,6 +177,26 @@ fn a_leader_reads_a_piece_once_and_sends_no_other() {
             },
         );
         assert_eq!(sent(&mut raft).len(), count);
+    }
+}
+
+#[test]
+fn an_acknowledgement_without_progress_leaves_retransmission_to_the_timer() {
+    // A duplicate, and the reply of a follower that has restarted.
+    for held in [1, 0] {
+        let (mut raft, now, mut answer, chunk) = sender();
+        raft.on_snapshot_chunk_read(now, chunk);
+        let Message::InstallSnapshotReply(reply) = &mut answer else {
+            panic!("{answer:?}")
+        };
+        reply.outcome = SnapshotOutcome::Received { offset: held };
+        raft.on_message(now, id(3), answer);
+        assert_eq!(actions(&mut raft), []);
+        raft.on_timeout(now.after(config().election_timeout_min));
+        assert!(matches!(
+            actions(&mut raft)[..],
+            [SnapshotAction::ReadChunk { offset, .. }] if offset == held
+        ));
     }
 }
 
