@@ -27,13 +27,13 @@ AGAIN = (
     grpc.StatusCode.RESOURCE_EXHAUSTED,
     grpc.StatusCode.UNAVAILABLE,
 )
-PATIENCE = 30.0
+TIMEOUT = 30.0
 
 
 def transact(kv: kv_pb2_grpc.KvStub, request: kv_pb2.TxnRequest) -> kv_pb2.TxnResponse:
     """Run a transaction once, whatever becomes of connections and leaders meanwhile."""
     request.once.session = uuid.uuid4().bytes
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while True:
         try:
             return kv.Txn(request, timeout=5)
@@ -64,7 +64,7 @@ def acquire(locks: lock_pb2_grpc.LockStub, name: bytes) -> kv_pb2.Fence:
     request = lock_pb2.AcquireRequest(
         name=name, owner=uuid.uuid4().bytes, ttl_ms=10_000, wait_ms=30_000
     )
-    token = locks.Acquire(request, timeout=PATIENCE + 5).token
+    token = locks.Acquire(request, timeout=TIMEOUT + 5).token
     if token == 0:
         raise TimeoutError(f"{name!r} was not free in time")
     return kv_pb2.Fence(lock=name, token=token)
@@ -96,7 +96,7 @@ def main() -> None:
         threading.Thread(
             target=follow, args=(kv, b"order/", changes), daemon=True
         ).start()
-        assert changes.get(timeout=PATIENCE) is None
+        assert changes.get(timeout=TIMEOUT) is None
 
         first = acquire(locks, b"till")
         for number in range(1, 4):
@@ -106,7 +106,7 @@ def main() -> None:
             else:
                 print(f"order {number}: nothing left")
         for _ in range(2):
-            change = changes.get(timeout=PATIENCE)
+            change = changes.get(timeout=TIMEOUT)
             assert change is not None
             print(f"seen: {change.key.decode()} = {change.value.decode()}")
 

@@ -14,9 +14,9 @@ use cli_base::error::Hint;
 use cli_base::process::Signals;
 use indicatif::HumanBytes;
 use kv::store::{Location, Store};
-use kv_cli::backup::{Checked, PIECES_MAX, Place, check, pieces, write};
+use kv_cli::backup::{CHUNKS_MAX, Checked, Place, check, chunks, write};
 use kv_core::{Reply, RestoreStep};
-use market_proto::v1::BackupPiece;
+use market_proto::v1::BackupChunk;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tonic::{Status, Streaming};
@@ -61,7 +61,7 @@ pub(crate) struct RestoreArgs {
 /// Writes the backup that `source` begins. Exit code 1 means that pictures were missing.
 pub(crate) async fn save(
     args: TargetArgs,
-    source: impl Future<Output = Result<Streaming<BackupPiece>>>,
+    source: impl Future<Output = Result<Streaming<BackupChunk>>>,
 ) -> Result<ExitCode> {
     let (place, force) = (Place::new(&args.to)?, args.force);
     let checked = place.clone();
@@ -74,18 +74,18 @@ pub(crate) async fn save(
         made_ms: Date::now().0,
         release: kv_cli::VERSION.to_owned(),
     };
-    let (sender, received) = mpsc::channel(PIECES_MAX);
+    let (sender, received) = mpsc::channel(CHUNKS_MAX);
     let writing = spawn_blocking(move || write(&place, force, BYTES_ESTIMATE, &about, received));
     let mut is_complete = true;
     let relay = async {
         let failed = |status: Status| anyhow!("no backup was written: {}", status.message());
-        while let Some(piece) = source.message().await.map_err(failed)? {
-            if !piece.missing_picture.is_empty() {
-                eprintln!("warning: the picture {} is missing", piece.missing_picture);
+        while let Some(chunk) = source.message().await.map_err(failed)? {
+            if !chunk.missing_picture.is_empty() {
+                eprintln!("warning: the picture {} is missing", chunk.missing_picture);
                 is_complete = false;
             }
             // A writer that has failed reports its own error.
-            if sender.send(Some(piece.data.into())).await.is_err() {
+            if sender.send(Some(chunk.data.into())).await.is_err() {
                 return Ok(());
             }
         }
@@ -150,8 +150,8 @@ fn is_vacant(dir: &Path) -> std::io::Result<bool> {
 
 async fn fill(store: &Store, place: Place, Checked { count, state }: Checked) -> Result<()> {
     step(store, RestoreStep::Begin { state: &state }).await?;
-    let (sender, mut received) = mpsc::channel(PIECES_MAX);
-    let reading = spawn_blocking(move || pieces(&place, &sender));
+    let (sender, mut received) = mpsc::channel(CHUNKS_MAX);
+    let reading = spawn_blocking(move || chunks(&place, &sender));
     while let Some(records) = received.recv().await {
         step(store, RestoreStep::Records { records: &records }).await?;
     }

@@ -401,7 +401,7 @@ pub(crate) fn buy_with(
         details: Details::default(),
     };
     let until = match &purchase.method {
-        Method::Later { patience, .. } => Some(draft.now().after(*patience)),
+        Method::Later { patience: hold, .. } => Some(draft.now().after(*hold)),
         Method::Direct | Method::Taken { .. } => None,
     };
     check_total(&order)?;
@@ -428,7 +428,7 @@ fn settle(
     method: &Method,
 ) -> Result<(), Halt> {
     match method {
-        Method::Direct => hand_over(draft, buyer, order, buyer.id()),
+        Method::Direct => fulfil(draft, buyer, order, buyer.id()),
         Method::Taken {
             provider,
             reference,
@@ -442,16 +442,19 @@ fn settle(
             let paid = Payment::new(provider, reference, *amount, draft.now());
             payment::note(draft, What::Paid, buyer, &order.id, *amount);
             order.payments.push(paid);
-            hand_over(draft, buyer, order, buyer.id())
+            fulfil(draft, buyer, order, buyer.id())
         }
         // A payment provider would refuse a zero amount.
         Method::Later { .. } if order.total().minor == 0 => {
             payment::has_coupon(draft, buyer, order)?;
             order.pay = Pay::Paid;
-            hand_over(draft, buyer, order, buyer.id())
+            fulfil(draft, buyer, order, buyer.id())
         }
-        Method::Later { provider, patience } => {
-            let until = draft.now().after(*patience);
+        Method::Later {
+            provider,
+            patience: hold,
+        } => {
+            let until = draft.now().after(*hold);
             order.pay = Pay::Due {
                 provider: provider.clone(),
                 until,
@@ -545,7 +548,7 @@ fn check_total(order: &Order) -> Result<(), Refusal> {
 }
 
 /// Takes an order's goods out of the stock, from what `holder` holds first, and tells the sellers.
-pub(crate) fn hand_over(
+pub(crate) fn fulfil(
     draft: &mut Draft<'_>,
     buyer: &Party,
     order: &Order,

@@ -16,7 +16,7 @@ use crate::delivery::tell_buyer;
 use crate::draft::{Draft, Entity, Halt};
 use crate::journal::{Entry, What};
 use crate::key::Key;
-use crate::order::{Order, OrderId, Pay, can_be_had, hand_over, holder, release};
+use crate::order::{Order, OrderId, Pay, can_be_had, fulfil, holder, release};
 use crate::{Moment, Money, Party, Refusal};
 
 /// What the keys of all refunds begin with.
@@ -229,7 +229,7 @@ fn apply(
         && has_coupon(draft, buyer, order)?
     {
         order.pay = Pay::Paid;
-        hand_over(draft, buyer, order, &holder(&order.id))?;
+        fulfil(draft, buyer, order, &holder(&order.id))?;
         return tell_buyer(draft, &id, "it is paid");
     }
     if matches!(order.pay, Pay::Due { .. }) && amount == order.total() {

@@ -21,6 +21,7 @@
 
 mod address;
 mod certificates;
+mod compat;
 mod entrance;
 mod error;
 pub mod grpc;
@@ -37,13 +38,16 @@ mod x509;
 
 pub use address::{Reach, allowed, host_of, is_here, resolve};
 pub use certificates::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, TlsError, check_issued};
+#[doc(hidden)]
+#[expect(deprecated, reason = "the old path must keep working")]
+pub use compat::Door;
 pub use entrance::{Arrivals, Entrance, HTTP_REFUSAL};
 pub use error::Error;
 pub use handshakes::{Handshake, Handshakes};
 pub use identity::{Identity, name_in};
 pub use listener::{Connection, KEEPALIVE, Listener, Socket, bind};
 pub use nodes::{LOOPBACK_NAMES, NODES_FILE, OWN_AUTHORITY_PREFIX};
-pub use probe::{Door, probe};
+pub use probe::{Protocol, probe};
 pub use quotas::{Allowance, Guests, Held, TooMuch, client_of};
 pub use serving::{Boxed, serve_until};
 pub use stream::{ReadHalf, Stream, WriteHalf};

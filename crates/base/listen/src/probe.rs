@@ -18,7 +18,7 @@ const SETTINGS: [u8; 6] = [4, 0, 0, 0, 0, 0];
 
 /// The protocol in which a listener answers plaintext.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Door {
+pub enum Protocol {
     /// Redis's protocol, or it says in that that it wants encryption.
     Redis,
     /// HTTP/1.1.
@@ -30,13 +30,13 @@ pub enum Door {
 }
 
 /// Sends a plaintext probe to `host:port`. `None` if nothing listens, or the protocol is unknown.
-pub async fn probe(address: &str) -> Option<Door> {
+pub async fn probe(address: &str) -> Option<Protocol> {
     let first = timeout(TIMEOUT, ask(address)).await.ok()?.ok()?;
     match &first {
-        [b'-', ..] => Some(Door::Redis),
-        b"HTTP/1.1 426" => Some(Door::Encrypted),
-        [b'H', b'T', b'T', b'P', b'/', ..] => Some(Door::Http),
-        [_, _, _, head @ .., _, _, _] if *head == SETTINGS => Some(Door::Grpc),
+        [b'-', ..] => Some(Protocol::Redis),
+        b"HTTP/1.1 426" => Some(Protocol::Encrypted),
+        [b'H', b'T', b'T', b'P', b'/', ..] => Some(Protocol::Http),
+        [_, _, _, head @ .., _, _, _] if *head == SETTINGS => Some(Protocol::Grpc),
         _ => None,
     }
 }

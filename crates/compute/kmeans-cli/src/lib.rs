@@ -567,11 +567,11 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
 }
 
 async fn worker(args: WorkerArgs) -> Result<ExitCode> {
-    let door = args.listener.door().await?;
+    let listener = args.listener.door().await?;
     let config = WorkerConfig {
         listen: args.listen,
-        tls: certificates(args.fetch_tls_dir.as_ref())?.or_else(|| door.tls.clone()),
-        door,
+        tls: certificates(args.fetch_tls_dir.as_ref())?.or_else(|| listener.tls.clone()),
+        door: listener,
         threads: args.threads.max(1),
         isa: isa_of(&args.hooks)?,
         fail_probability: args.hooks.fail_probability,

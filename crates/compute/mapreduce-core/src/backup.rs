@@ -85,8 +85,8 @@ impl Job {
             }
             // No progress was ever reported: all that is known is how long it takes.
             (None, typical) => {
-                let patience = typical.map_or(Duration::ZERO, |t| t * 3);
-                (age >= self.config.backup_blind.max(patience)).then_some(age)
+                let threshold = typical.map_or(Duration::ZERO, |t| t * 3);
+                (age >= self.config.backup_blind.max(threshold)).then_some(age)
             }
         }
     }

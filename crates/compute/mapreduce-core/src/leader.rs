@@ -221,7 +221,7 @@ impl Leadership {
             (Answer::Found(Some((version, _))), _) => {
                 let since = seen.filter(|(known, _)| *known == version);
                 let since = since.map_or(now, |(_, since)| since);
-                let due = now >= since.after(self.times.patience) || self.is_impatient();
+                let due = now >= since.after(self.times.patience) || self.takes_over_early();
                 self.state = State::Waiting {
                     seen: Some((version, since)),
                     take: due.then_some(Condition(Some(version))),
@@ -317,13 +317,13 @@ impl Leadership {
     }
 
     #[cfg(feature = "planted")]
-    fn is_impatient(&self) -> bool {
+    fn takes_over_early(&self) -> bool {
         self.times.planted == Some(crate::planted::PlantedBug::ImpatientStandby)
     }
 
     #[cfg(not(feature = "planted"))]
     #[expect(clippy::unused_self, reason = "the planted bug asks")]
-    const fn is_impatient(&self) -> bool {
+    const fn takes_over_early(&self) -> bool {
         false
     }
 }

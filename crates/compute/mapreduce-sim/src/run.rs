@@ -107,7 +107,7 @@ fn drive(
 ) -> Result<Summary, Box<Failure>> {
     let mut outcome = None;
     let mut died = false;
-    let mut reigns = BTreeMap::new();
+    let mut epochs = BTreeMap::new();
     let end = Instant::EPOCH.after(DEADLINE);
     let mut linger = None;
     while let Some(step) = world.step(linger.unwrap_or(end)) {
@@ -127,7 +127,7 @@ fn drive(
                 if node == STORE {
                     die_at_batch(world, scenario, &mut died);
                 }
-                if let Err(violation) = check_reign(world, node, &mut reigns) {
+                if let Err(violation) = check_epoch(world, node, &mut epochs) {
                     return fail(scenario, world, violation);
                 }
             }
@@ -246,10 +246,10 @@ fn start(world: &mut World<Node, Task>, scenario: &Scenario, node: NodeId) {
 }
 
 /// A worker follows only who has opened the journal.
-fn check_reign(
+fn check_epoch(
     world: &World<Node, Task>,
     node: NodeId,
-    reigns: &mut BTreeMap<NodeId, Epoch>,
+    epochs: &mut BTreeMap<NodeId, Epoch>,
 ) -> Result<(), Violation> {
     let (Some(Node::Worker(worker)), Some(Node::Store(store))) =
         (world.process(node), world.process(STORE))
@@ -257,7 +257,7 @@ fn check_reign(
         return Ok(());
     };
     let epoch = worker.epoch;
-    let known = reigns.insert(node, epoch);
+    let known = epochs.insert(node, epoch);
     if known == Some(epoch) || epoch == Epoch(0) || store.has_opened(epoch) {
         return Ok(());
     }

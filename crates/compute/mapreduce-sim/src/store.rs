@@ -108,8 +108,8 @@ impl Store {
         let silent = now.since(*at);
         // Clocks differ a little, and haste outlasts the faults.
         let times = self.scenario.leader_times(Instant::EPOCH);
-        let patience = times.patience.mul_f64(0.99);
-        if last.owner != term.owner && silent < patience {
+        let timeout = times.patience.mul_f64(0.99);
+        if last.owner != term.owner && silent < timeout {
             let detail = format!("it was replaced {silent:?} after it wrote");
             self.violate("a leader that lives is left alone", detail);
         }

@@ -21,7 +21,7 @@ use crate::wire::{decode, encode};
 #[derive(Clone, Debug)]
 pub struct Client {
     addresses: Vec<String>,
-    patience: Duration,
+    connect_timeout: Duration,
     dialer: Dialer,
     client: Option<CoordinatorClient<Signed>>,
 }
@@ -29,10 +29,10 @@ pub struct Client {
 impl Client {
     /// A client of the leading coordinator among these addresses.
     #[must_use]
-    pub const fn new(addresses: Vec<String>, patience: Duration) -> Self {
+    pub const fn new(addresses: Vec<String>, connect_timeout: Duration) -> Self {
         Self {
             addresses,
-            patience,
+            connect_timeout,
             dialer: Dialer(None),
             client: None,
         }
@@ -80,7 +80,7 @@ impl Client {
             };
             // A refusal has another code.
             let is_lost = matches!(status.code(), Code::Unavailable | Code::Unknown);
-            if request.id.is_none() || !is_lost || since.elapsed() >= self.patience {
+            if request.id.is_none() || !is_lost || since.elapsed() >= self.connect_timeout {
                 return Err(refused("the job was not accepted", &status));
             }
             self.client = None;
@@ -223,7 +223,7 @@ impl Client {
             {
                 return Err(last);
             }
-            if since.elapsed() >= self.patience {
+            if since.elapsed() >= self.connect_timeout {
                 let addresses = self.addresses.join(", ");
                 let error = Error::new(format!("no coordinator answers at {addresses}"))
                     .hint("start one with `kontiki mr coordinator`, or check --coordinator");

@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kv::service::ServiceDoor;
+use kv::service::ServiceListener;
 use kv::store::{Location, Store};
 use launch::RequireCertificate;
 use mapreduce_data::Registry;
@@ -43,7 +43,7 @@ pub struct CoordinatorConfig {
     /// Where workers and clients connect.
     pub listen: SocketAddr,
     /// Who may, and whether it is encrypted.
-    pub door: ServiceDoor,
+    pub door: ServiceListener,
     /// Where the state is kept.
     pub store: Location,
     /// Jobs in Rust that this binary has.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kv::client::{Signature, Signed};
 use listen::grpc::{self, Connector, distrust};
-use listen::{Door, Tls, probe};
+use listen::{Protocol, Tls, probe};
 use tonic::service::interceptor::InterceptedService;
 
 use crate::error::{Context as _, Error};
@@ -35,7 +35,7 @@ impl Dialer {
     /// To a coordinator, which may be set up otherwise than this process.
     pub(crate) async fn to_coordinator(&self, address: &str) -> Result<Signed, Unreachable> {
         // Else this would show only as a call that breaks.
-        if self.0.is_none() && probe(address).await == Some(Door::Encrypted) {
+        if self.0.is_none() && probe(address).await == Some(Protocol::Encrypted) {
             let error = Error::new(format!("{address} speaks TLS only"))
                 .hint("pass --tls-dir with a directory that contains its CA certificate, ca.crt");
             return Err(Unreachable::Ever(error));

@@ -13,6 +13,7 @@
 
 pub mod cli;
 pub mod client;
+mod compat;
 pub mod coordinator;
 mod dial;
 mod error;
@@ -27,8 +28,11 @@ pub mod verify;
 mod wire;
 pub mod worker;
 
+#[doc(hidden)]
+#[expect(deprecated, reason = "the old path must keep working")]
+pub use compat::ServiceDoor;
 pub use error::Error;
-pub use kv::service::ServiceDoor;
+pub use kv::service::ServiceListener;
 pub use listen::{Reach, Tls};
 pub use mapreduce_core as core;
 pub use mapreduce_data as data;

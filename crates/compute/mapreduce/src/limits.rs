@@ -3,6 +3,10 @@
 
 use std::time::Duration;
 
+#[doc(hidden)]
+#[expect(deprecated, reason = "the old paths must keep working")]
+pub use crate::compat::{FETCH_PATIENCE, LEADER_PATIENCE, PUBLISH_PATIENCE};
+
 /// The version of the JSON in messages and in the store.
 pub const FORMAT: u32 = 1;
 /// That of a job, or of the list of what it read, in which a map reads several files.
@@ -41,7 +45,7 @@ pub(crate) const HOST_LOCAL_BYTES_MIN: u64 = 1 << 20;
 /// Extents that one reduce fetches at once.
 pub const FETCHES_MAX: usize = 3;
 /// One message of a fetch must arrive within this.
-pub const FETCH_PATIENCE: Duration = Duration::from_secs(10);
+pub const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Waiting between two tries to fetch, at first and at most.
 pub const FETCH_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// Waiting between two tries to connect, at first and at most.
@@ -58,7 +62,7 @@ pub const QUEUE_MAX: usize = 1_000;
 /// How often a coordinator says that it is alive, where several could be.
 pub const LEADER_RENEW: Duration = Duration::from_secs(1);
 /// A coordinator that didn't for so long is replaced.
-pub const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A draining worker stays so long for those who need its output.
 pub const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// Restarts of one process by `run`.
@@ -66,7 +70,7 @@ pub const RESTARTS_MAX: u32 = 200;
 /// So often in a row a coordinator may say that it can't go on, until `run` gives up.
 pub const COORDINATOR_ERRORS_MAX: u32 = 3;
 /// For so long publishing is tried again while an object store can't be reached.
-pub const PUBLISH_PATIENCE: Duration = Duration::from_secs(600);
+pub const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Waiting between two tries to publish.
 pub const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
 /// How often the history of a job that runs is sent to an object store.

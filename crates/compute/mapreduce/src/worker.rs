@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv::client::Signed;
-use kv::service::ServiceDoor;
+use kv::service::ServiceListener;
 use launch::RequireCertificate;
 use mapreduce_core::WorkerId;
 use mapreduce_data::Registry;
@@ -50,7 +50,7 @@ pub struct WorkerConfig {
     /// Where other workers fetch from this one.
     pub listen: SocketAddr,
     /// Who may, and whether that and all else is encrypted.
-    pub door: ServiceDoor,
+    pub door: ServiceListener,
     /// That address as others see it; the address that is listened on if there is none.
     pub advertise: Option<String>,
     /// For map output and spills. What this worker makes in it is removed at the end.
@@ -83,19 +83,19 @@ pub(crate) async fn run_with_http(
     let id = WorkerId(random());
     let dir = outputs::worker_dir(&config.dir, id);
     files::make_private_dir(&dir).context(format!("cannot create {}", dir.display()))?;
-    let door = config.door.clone();
+    let access = config.door.clone();
     let mut worker = Worker::new(id, address, dir.clone(), config);
     let pages = http::Pages {
         load: worker.load.subscribe(),
         slots: worker.config.slots,
-        access: door.clone(),
+        access: access.clone(),
     };
     let _serving = port.map(|port| port.spawn(Arc::new(pages)));
     let service = ShuffleServer::new(shuffle::Service::new(Arc::clone(&worker.outputs)));
-    let service = InterceptedService::new(service, RequireCertificate::new(door.tls.as_ref()));
+    let service = InterceptedService::new(service, RequireCertificate::new(access.tls.as_ref()));
     let server = tokio::spawn(
         Server::builder()
-            .layer(door)
+            .layer(access)
             .add_service(service)
             .serve_with_incoming(arrivals),
     );

@@ -27,15 +27,15 @@ use crate::date::Date;
 use crate::error::Hint;
 use crate::serve::Signals;
 pub use place::Place;
-pub use restore::{Checked, check, pieces};
+pub use restore::{Checked, check, chunks};
 
 /// The name of this module in log lines and in `--log-level` filters.
 const LOG_TARGET: &str = "kontiki::backup";
 
 /// Nodes that may fail one after the other in the middle of it.
 const ATTEMPTS: u32 = 3;
-/// Pieces that wait to be written.
-pub const PIECES_MAX: usize = 16;
+/// Chunks that wait to be written.
+pub const CHUNKS_MAX: usize = 16;
 /// Niceness of the thread that checks and compresses them: a node on the same machine goes first.
 const NICENESS: i32 = 5;
 
@@ -139,16 +139,16 @@ async fn copy(
         release: crate::VERSION.to_owned(),
     };
     let bar = bar(source.begun.data_bytes);
-    let (pieces, received) = mpsc::channel(PIECES_MAX);
+    let (chunks, received) = mpsc::channel(CHUNKS_MAX);
     let (place, bytes) = (place.clone(), source.begun.data_bytes);
     let writing = spawn_blocking(move || write(&place, force, bytes, &about, received));
     let passed = async {
         loop {
-            let piece = source.next().await.map_err(Stopped::Node)?;
-            let is_last = piece.is_none();
-            bar.inc(piece.as_ref().map_or(0, |piece| piece.len() as u64));
+            let chunk = source.next().await.map_err(Stopped::Node)?;
+            let is_last = chunk.is_none();
+            bar.inc(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
             // The writer is gone when it failed, and says why itself.
-            if pieces.send(piece).await.is_err() || is_last {
+            if chunks.send(chunk).await.is_err() || is_last {
                 return Ok(());
             }
         }
@@ -157,7 +157,7 @@ async fn copy(
         passed = passed => passed,
         () = signals.asked() => Err(Stopped::Here(anyhow!("stopped: there is no backup"))),
     };
-    drop(pieces);
+    drop(chunks);
     bar.finish_and_clear();
     let written = writing.await.context("the writer failed");
     passed?;
@@ -177,7 +177,7 @@ fn bar(bytes: u64) -> ProgressBar {
     bar
 }
 
-/// Writes the pieces of a snapshot of about `bytes` bytes as a backup. `None` ends the snapshot.
+/// Writes the chunks of a snapshot of about `bytes` bytes as a backup. `None` ends the snapshot.
 ///
 /// # Errors
 ///
@@ -194,11 +194,11 @@ pub fn write(
         tracing::debug!(target: LOG_TARGET, %error, "the priority stays as it is");
     }
     let mut target = place.create(force, bytes)?;
-    let mut pieces = iter::from_fn(|| match received.blocking_recv() {
-        Some(piece) => piece.map(Ok),
+    let mut chunks = iter::from_fn(|| match received.blocking_recv() {
+        Some(chunk) => chunk.map(Ok),
         None => Some(Err(io::Error::other("the rest never came"))),
     });
-    let copied = backup::copy(about, &mut pieces, &mut target).map_err(|error| match error {
+    let copied = backup::copy(about, &mut chunks, &mut target).map_err(|error| match error {
         CopyError::Io(error) => unwritten(error),
         CopyError::Snapshot(error) => anyhow!(error).context("the node sent a damaged snapshot"),
         CopyError::Longer => anyhow!("the node sent more than a snapshot"),

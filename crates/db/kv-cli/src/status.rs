@@ -282,9 +282,9 @@ impl Node {
 }
 
 impl Clients {
-    fn of(door: &Door) -> (String, Self) {
-        let (active, dropped) = (door.active, door.dropped);
-        (door.name.clone(), Self { active, dropped })
+    fn of(listener: &Door) -> (String, Self) {
+        let (active, dropped) = (listener.active, listener.dropped);
+        (listener.name.clone(), Self { active, dropped })
     }
 }
 

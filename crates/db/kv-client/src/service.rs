@@ -5,6 +5,7 @@
 //! [`Users`].
 
 mod call;
+mod compat;
 mod users;
 
 use core::future::{Future, ready};
@@ -24,6 +25,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tower_layer::Layer;
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "the old path must keep working")]
+pub use compat::ServiceDoor;
 pub use users::Users;
 
 /// The listener flags that all services share.
@@ -58,7 +63,7 @@ pub struct ServiceArgs {
 /// A service's access control, as a layer in front of all its routes. Clones share the
 /// certificates.
 #[derive(Clone, Debug, Default)]
-pub struct ServiceDoor {
+pub struct ServiceListener {
     /// The clients that may reach it; a more exposed address is refused.
     pub reach: Reach,
     /// Encryption, if there is any.
@@ -106,7 +111,7 @@ impl ServiceArgs {
     /// # Errors
     ///
     /// When they are of no use, or the cluster doesn't answer.
-    pub async fn door(&self) -> Result<ServiceDoor, ServiceError> {
+    pub async fn door(&self) -> Result<ServiceListener, ServiceError> {
         let tls = self.tls_dir.as_deref();
         let tls = tls.map(|dir| Tls::open_server(dir, Demand::Always));
         let tls = tls.transpose()?;
@@ -122,7 +127,7 @@ impl ServiceArgs {
                 source,
             })?)
         };
-        Ok(ServiceDoor {
+        Ok(ServiceListener {
             reach: Reach::of_flags(self.insecure_listen, tls.is_some()),
             tls,
             allow: self.allow.clone(),
@@ -131,7 +136,7 @@ impl ServiceArgs {
     }
 }
 
-impl ServiceDoor {
+impl ServiceListener {
     /// Listens at `host:port` for clients of gRPC.
     ///
     /// # Errors
@@ -214,14 +219,14 @@ fn refusal(peer: &Peer) -> Status {
     }
 }
 
-/// Services behind a [`ServiceDoor`].
+/// Services behind a [`ServiceListener`].
 #[derive(Clone, Debug)]
 pub struct Guarded<S> {
-    guard: ServiceDoor,
+    guard: ServiceListener,
     inner: S,
 }
 
-impl<S> Layer<S> for ServiceDoor {
+impl<S> Layer<S> for ServiceListener {
     type Service = Guarded<S>;
 
     fn layer(&self, inner: S) -> Guarded<S> {
@@ -285,10 +290,10 @@ mod tests {
             identity: identity.map(Arc::new),
         };
         let client = |name: &str| Some(Identity::Client(name.as_bytes().into()));
-        let mut guard = ServiceDoor {
+        let mut guard = ServiceListener {
             reach: Reach::Known,
             allow: vec!["ann".to_owned()],
-            ..ServiceDoor::default()
+            ..ServiceListener::default()
         };
         assert!(guard.lets_in(&far(Some(Identity::Node))));
         assert!(guard.lets_in(&far(client("ann"))));

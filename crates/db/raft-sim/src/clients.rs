@@ -108,7 +108,7 @@ pub struct Clients {
     keys: u8,
     read_percent: u64,
     think_max: Duration,
-    patience: Duration,
+    timeout: Duration,
     history: History,
     reads: ReadCheck,
     /// The final outcome of each write.
@@ -136,7 +136,7 @@ impl Clients {
             keys: options.keys,
             read_percent: options.read_percent,
             think_max: options.think_max,
-            patience: options.patience,
+            timeout: options.patience,
             history: History::new(),
             reads: ReadCheck::default(),
             fates: BTreeMap::new(),
@@ -352,12 +352,12 @@ impl Clients {
     }
 
     fn wait(&mut self, world: &mut RaftWorld, client: usize, pending: Pending) {
-        let patience = if client < self.writers {
-            self.patience
+        let timeout = if client < self.writers {
+            self.timeout
         } else {
-            self.patience.min(READER_TIMEOUT)
+            self.timeout.min(READER_TIMEOUT)
         };
-        world.schedule(patience, Task::GiveUp(client, pending.number));
+        world.schedule(timeout, Task::GiveUp(client, pending.number));
         self.pending[client] = Some(pending);
     }
 

@@ -83,7 +83,7 @@ impl Snapshots {
         self.index
     }
 
-    /// A piece of a snapshot for a follower; a new one is taken when none is named.
+    /// A chunk of a snapshot for a follower; a new one is taken when none is named.
     pub fn read(
         &mut self,
         context: &Context<'_, Packet>,
@@ -131,7 +131,7 @@ impl Snapshots {
         }
     }
 
-    /// Keeps a piece; says how many bytes are held, or `None` for a gap.
+    /// Keeps a chunk; says how many bytes are held, or `None` for a gap.
     pub fn store(&mut self, snapshot: SnapshotId, offset: u64, data: &[u8]) -> Option<u64> {
         if offset == 0 {
             self.receiving = Some((snapshot, Vec::new()));
@@ -150,7 +150,7 @@ impl Snapshots {
         (id == snapshot).then(|| Machine::decode(&bytes)).flatten()
     }
 
-    /// Forgets the pieces.
+    /// Forgets the chunks.
     pub fn discard(&mut self, snapshot: SnapshotId) {
         if self
             .receiving

@@ -137,7 +137,7 @@ pub struct Users {
     prng: Prng,
     next_number: u64,
     think_max: Duration,
-    patience: Duration,
+    timeout: Duration,
     told: Told,
 }
 
@@ -165,7 +165,7 @@ impl Users {
             prng: Prng::from_seed(seed ^ 0x05e5_5105),
             next_number: FIRST_NUMBER,
             think_max: options.think_max,
-            patience: options.patience,
+            timeout: options.patience,
             told: Told::default(),
         }
     }
@@ -208,7 +208,7 @@ impl Users {
         }
         let batch = users.ask(at);
         users.users[at].sent = (world.now(), target);
-        let number = users.wake(world, at, users.patience);
+        let number = users.wake(world, at, users.timeout);
         let is_taken = cluster.act(target, |node, context| node.submit(context, number, batch));
         let Cluster { world, users, .. } = cluster;
         if is_taken == Some(true) {

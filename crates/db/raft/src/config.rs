@@ -91,7 +91,7 @@ pub struct Config {
     ///
     /// Default 64 MiB per group. At zero every hiccup of a follower costs the leader a read.
     pub log_cache_bytes: usize,
-    /// Bytes of one piece of a snapshot.
+    /// Bytes of one chunk of a snapshot.
     ///
     /// Default 1 MiB. One chunk is in flight to a follower at a time.
     pub snapshot_chunk_bytes: usize,

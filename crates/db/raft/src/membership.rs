@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_meant_must_have_what_is_taken() {
+    fn only_a_member_in_the_right_role_can_be_changed() {
         let [n1, n4, n9] = [1, 4, 9].map(NodeId::new);
         let group = three().apply(&MembershipChange::AddLearner(n4)).unwrap();
         for (change, error) in [

@@ -59,7 +59,7 @@ pub enum Message {
     AppendEntries(AppendEntries) = 5,
     /// The answer; an acceptance is a promise.
     AppendEntriesReply(AppendEntriesReply) = 6,
-    /// A piece of a snapshot.
+    /// A chunk of a snapshot.
     InstallSnapshot(InstallSnapshot) = 7,
     /// The answer; an installation is a promise.
     InstallSnapshotReply(InstallSnapshotReply) = 8,
@@ -71,9 +71,9 @@ pub enum Message {
     ReadIndexReply(ReadIndexReply) = 11,
     /// "You need a snapshot, and that member is near you."
     SnapshotOffer(SnapshotOffer) = 12,
-    /// "Send me a piece of a snapshot."
+    /// "Send me a chunk of a snapshot."
     PullSnapshot(PullSnapshot) = 13,
-    /// That piece.
+    /// That chunk.
     SnapshotPiece(SnapshotPiece) = 14,
 }
 
@@ -225,7 +225,7 @@ pub enum AppendOutcome {
     },
 }
 
-/// A piece of the state at `base`.
+/// A chunk of the state at `base`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct InstallSnapshot {
     /// The leader's term.
@@ -246,9 +246,9 @@ pub struct InstallSnapshot {
     pub offset: u64,
     /// CRC32C of `data`.
     pub crc: u32,
-    /// Whether it is the last piece.
+    /// Whether it is the last chunk.
     pub done: bool,
-    /// The piece.
+    /// The chunk.
     pub data: Bytes,
 }
 
@@ -297,7 +297,7 @@ pub struct SnapshotOffer {
     pub floor: LogIndex,
 }
 
-/// Asks a member that doesn't lead for a piece of a snapshot.
+/// Asks a member that doesn't lead for a chunk of a snapshot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PullSnapshot {
     /// The sender's term.
@@ -323,9 +323,9 @@ pub struct SnapshotPiece {
     pub offset: u64,
     /// CRC32C of `data`.
     pub crc: u32,
-    /// Whether it is the last piece.
+    /// Whether it is the last chunk.
     pub done: bool,
-    /// The piece.
+    /// The chunk.
     pub data: Bytes,
 }
 

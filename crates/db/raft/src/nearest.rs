@@ -42,7 +42,7 @@ pub(crate) struct Pulled {
     base: Option<LogBase>,
     offset: u64,
     floor: LogIndex,
-    /// The driver is reading a piece.
+    /// The driver is reading a chunk.
     reading: bool,
     since: Instant,
 }
@@ -71,11 +71,11 @@ impl Raft {
     /// Begins the snapshots that followers turned out to need: each from the nearest member.
     pub(crate) fn begin_snapshots(&mut self) {
         let floor = self.log.base().index;
-        let (now, patience) = (self.now, self.config.election_timeout_min);
+        let (now, timeout) = (self.now, self.config.election_timeout_min);
         let fit = |peer: &Peer| {
             matches!(peer.flow, Flow::Replicate(_))
                 && peer.commit_told >= floor
-                && now.since(peer.last_heard) < patience
+                && now.since(peer.last_heard) < timeout
         };
         let members = self.memberships.current();
         let Role::Leader(leader) = &mut self.role else {
@@ -108,7 +108,7 @@ impl Raft {
     /// if a source does not deliver.
     pub(crate) fn tend_snapshots(&mut self) {
         let floor = self.log.base().index;
-        let patience = self.config.election_timeout_min;
+        let timeout = self.config.election_timeout_min;
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -116,8 +116,8 @@ impl Raft {
             let Flow::Snapshot(sending) = &mut peer.flow else {
                 continue;
             };
-            let heard = self.now.since(peer.last_heard) <= patience;
-            let waited = self.now.since(sending.since) >= patience;
+            let heard = self.now.since(peer.last_heard) <= timeout;
+            let waited = self.now.since(sending.since) >= timeout;
             if sending.reading || !waited || !heard {
                 continue;
             }
@@ -220,7 +220,7 @@ impl Raft {
         // Compacted before its first chunk, or too old: the leader will notice that nothing moves.
         let useful = (pulled.base.clone()).filter(|base| awaited && base.index >= pulled.floor);
         if let Some(base) = useful {
-            let piece = SnapshotPiece {
+            let reply = SnapshotPiece {
                 term,
                 base,
                 snapshot: chunk.snapshot,
@@ -229,11 +229,11 @@ impl Raft {
                 done: chunk.done,
                 data: chunk.data,
             };
-            self.outbox.send(chunk.to, piece);
+            self.outbox.send(chunk.to, reply);
         }
     }
 
-    /// The driver couldn't read a piece: perhaps a snapshot that isn't kept any more, so from
+    /// The driver couldn't read a chunk: perhaps a snapshot that isn't kept any more, so from
     /// the beginning with another one.
     pub(crate) fn pull_failed(&mut self, by: NodeId) {
         let Some(at) = self.pulled.iter().position(|it| it.by == by) else {
@@ -255,8 +255,8 @@ impl Raft {
             return;
         }
         let (now, leads) = (self.now, self.is_leader());
-        let patience = self.config.election_timeout_max * 4;
-        let idle = |it: &mut Pulled| leads || now.since(it.since) >= patience;
+        let timeout = self.config.election_timeout_max * 4;
+        let idle = |it: &mut Pulled| leads || now.since(it.since) >= timeout;
         for pulled in self.pulled.extract_if(.., idle) {
             if let Some(snapshot) = pulled.snapshot {
                 let to = pulled.by;
@@ -266,38 +266,38 @@ impl Raft {
         }
     }
 
-    /// A piece that was pulled.
-    pub(crate) fn on_snapshot_piece(&mut self, from: NodeId, piece: SnapshotPiece) {
+    /// A chunk that was pulled.
+    pub(crate) fn on_snapshot_chunk(&mut self, from: NodeId, chunk: SnapshotPiece) {
         let Some(pulling) = self.pulling.filter(|it| it.source == from) else {
             return;
         };
         // Another leader makes an offer of its own, if it has to.
-        if self.leader() != Some(pulling.leader) || piece.base.index < pulling.floor {
+        if self.leader() != Some(pulling.leader) || chunk.base.index < pulling.floor {
             return;
         }
-        if piece.base.term > self.hard_state.term {
+        if chunk.base.term > self.hard_state.term {
             self.misbehaved(from, Misbehaviour::EntriesOutOfOrder);
             return;
         }
         let (leader, session) = (pulling.leader, pulling.session);
         // Round 0 says nothing about leases: this is no answer to a round.
         let round = Round(0);
-        if self.is_needless(&piece.base) {
-            self.acknowledge_base(leader, session, round, piece.snapshot, &piece.base);
+        if self.is_needless(&chunk.base) {
+            self.acknowledge_base(leader, session, round, chunk.snapshot, &chunk.base);
             return;
         }
-        if crc32c::crc32c(&piece.data) != piece.crc {
+        if crc32c::crc32c(&chunk.data) != chunk.crc {
             self.misbehaved(from, Misbehaviour::ChunkChecksum);
             return;
         }
-        let piece = Piece {
-            base: piece.base,
-            snapshot: piece.snapshot,
-            offset: piece.offset,
-            done: piece.done,
-            data: piece.data,
+        let chunk = Piece {
+            base: chunk.base,
+            snapshot: chunk.snapshot,
+            offset: chunk.offset,
+            done: chunk.done,
+            data: chunk.data,
         };
-        self.take_piece(leader, session, round, piece);
+        self.take_piece(leader, session, round, chunk);
     }
 }
 

@@ -101,7 +101,7 @@ struct Write {
 pub(crate) struct Persister {
     issued: WriteNumber,
     completed: WriteNumber,
-    under_way: VecDeque<Write>,
+    in_flight: VecDeque<Write>,
     /// When the newest write was handed out.
     newest: Instant,
     /// The last entry that was handed out.
@@ -120,7 +120,7 @@ impl Persister {
         Self {
             issued: WriteNumber::default(),
             completed: WriteNumber::default(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             newest: Instant::EPOCH,
             handed: last,
             durable: last,
@@ -143,7 +143,7 @@ impl Persister {
         if keep_completions {
             return;
         }
-        for write in &mut self.under_way {
+        for write in &mut self.in_flight {
             write.last = write.last.min(last);
         }
     }
@@ -152,7 +152,7 @@ impl Persister {
     pub(crate) fn reset(&mut self, base: LogBase) {
         self.handed = base.index;
         self.durable = LogIndex::ZERO;
-        for write in &mut self.under_way {
+        for write in &mut self.in_flight {
             write.last = LogIndex::ZERO;
         }
         self.base = Some(base);
@@ -186,7 +186,7 @@ impl Persister {
         };
         self.handed = last;
         self.newest = now;
-        self.under_way.push_back(Write {
+        self.in_flight.push_back(Write {
             number,
             last,
             since: now,
@@ -211,12 +211,12 @@ impl Persister {
         self.completed = durable.number;
         let before = self.durable;
         while self
-            .under_way
+            .in_flight
             .front()
             .is_some_and(|write| write.number <= durable.number)
         {
             let write = self
-                .under_way
+                .in_flight
                 .pop_front()
                 .expect("the front was just looked at");
             self.durable = self.durable.max(write.last.min(log.last_index()));
@@ -251,7 +251,7 @@ impl Persister {
         } else if index <= self.durable {
             self.completed
         } else {
-            self.under_way
+            self.in_flight
                 .iter()
                 .find(|write| write.last >= index)
                 .map_or(self.issued, |write| write.number)
@@ -265,12 +265,12 @@ impl Persister {
 
     /// The start of the oldest write in flight.
     pub(crate) fn waiting_since(&self) -> Option<Instant> {
-        self.under_way.front().map(|write| write.since)
+        self.in_flight.front().map(|write| write.since)
     }
 
     /// How long nothing has been written; zero while something is.
     pub(crate) fn idle(&self, now: Instant) -> Duration {
-        if self.under_way.is_empty() {
+        if self.in_flight.is_empty() {
             now.since(self.newest)
         } else {
             Duration::ZERO
@@ -290,7 +290,7 @@ impl Persister {
             self.completed <= self.issued,
             "only what was issued completes"
         );
-        for write in &self.under_way {
+        for write in &self.in_flight {
             assert!(
                 write.number > self.completed,
                 "a write in flight is not complete"
@@ -347,7 +347,7 @@ impl Refusal {
         Self(reply.into())
     }
 
-    /// News about pieces of a snapshot, which are worthless until installed.
+    /// News about chunks of a snapshot, which are worthless until installed.
     pub(crate) fn snapshot(reply: InstallSnapshotReply) -> Self {
         assert!(
             matches!(reply.outcome, SnapshotOutcome::Received { .. }),

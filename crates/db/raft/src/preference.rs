@@ -27,7 +27,7 @@ impl Preference {
     /// any.
     ///
     /// A voter counts as alive if it was heard within `silence_max`, and must have been fit without
-    /// a break for `patience`. A returned voter must qualify again, so one that does not take over
+    /// a break for `stable_min`. A returned voter must qualify again, so one that does not take over
     /// is not asked again at once.
     pub fn look(
         &mut self,
@@ -36,7 +36,7 @@ impl Preference {
         members: &Membership,
         followers: &[PeerProgress],
         silence_max: Duration,
-        patience: Duration,
+        stable_min: Duration,
     ) -> Option<NodeId> {
         let zones = &members.zones;
         // Not in the middle of a change: who votes may be others soon.
@@ -59,7 +59,7 @@ impl Preference {
         let proven = self
             .fit
             .iter()
-            .filter(|(_, since)| now.since(**since) >= patience);
+            .filter(|(_, since)| now.since(**since) >= stable_min);
         let best = proven
             .map(|(id, _)| *id)
             .min_by_key(|id| (zones.rank(*id), *id));
@@ -79,7 +79,7 @@ mod tests {
     use crate::message::Session;
     use crate::zones::ZoneChange;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const STABLE: Duration = Duration::from_secs(10);
     const SILENCE: Duration = Duration::from_secs(1);
 
     fn n(id: u64) -> NodeId {
@@ -128,7 +128,7 @@ mod tests {
         (from..=to).find_map(|second| {
             let now = at(second);
             let followers: Vec<_> = heard.iter().map(|id| follower(*id, now)).collect();
-            let next = preference.look(now, n(own), &members(), &followers, SILENCE, PATIENCE);
+            let next = preference.look(now, n(own), &members(), &followers, SILENCE, STABLE);
             Some((second, next?))
         })
     }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_leaves_the_best_zone_or_moves_within_a_zone() {
+    fn leadership_neither_leaves_the_best_zone_nor_moves_within_a_zone() {
         assert_eq!(
             looks(&mut Preference::default(), 1, (0, 30), &[2, 3, 4]),
             None
@@ -178,7 +178,7 @@ mod tests {
         let taken = (0..=10).find_map(|second| {
             let mut better = follower(1, at(second));
             change(&mut better, at(second));
-            preference.look(at(second), n(3), &members(), &[better], SILENCE, PATIENCE)
+            preference.look(at(second), n(3), &members(), &[better], SILENCE, STABLE)
         });
         taken == Some(n(1))
     }
@@ -197,12 +197,12 @@ mod tests {
     }
 
     #[test]
-    fn in_the_middle_of_a_change_nobody_takes_over() {
+    fn leadership_does_not_move_during_a_membership_change() {
         let joint = members().apply(&MembershipChange::Remove(n(4))).unwrap();
         let mut preference = Preference::default();
         let mut look = |second, members: &Membership| {
             let better = follower(1, at(second));
-            preference.look(at(second), n(3), members, &[better], SILENCE, PATIENCE)
+            preference.look(at(second), n(3), members, &[better], SILENCE, STABLE)
         };
         assert_eq!(look(0, &members()), None);
         assert_eq!(look(10, &joint), None);

@@ -134,13 +134,13 @@ impl Inflight {
 /// A snapshot being sent to a follower.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sending {
-    /// Which one; chosen by the driver with its first piece.
+    /// Which one; chosen by the driver with its first chunk.
     pub(crate) snapshot: Option<(SnapshotId, LogBase)>,
     /// Bytes that the follower holds.
     pub(crate) offset: u64,
-    /// The driver is reading the next piece.
+    /// The driver is reading the next chunk.
     pub(crate) reading: bool,
-    /// When the last piece was sent or asked for.
+    /// When the last chunk was sent or asked for.
     pub(crate) since: Instant,
     /// Its sender has not been chosen yet.
     pub(crate) undecided: bool,

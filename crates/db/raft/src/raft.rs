@@ -216,7 +216,7 @@ impl Raft {
             }
             Message::SnapshotOffer(message) => self.on_snapshot_offer(from, message),
             Message::PullSnapshot(message) => self.on_pull_snapshot(from, message),
-            Message::SnapshotPiece(message) => self.on_snapshot_piece(from, message),
+            Message::SnapshotPiece(message) => self.on_snapshot_chunk(from, message),
             Message::TimeoutNow(message) => self.on_timeout_now(from, message),
             Message::ReadIndex(message) => self.on_read_index(from, message),
             Message::ReadIndexReply(message) => self.on_read_index_reply(message),

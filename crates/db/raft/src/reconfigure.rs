@@ -52,9 +52,9 @@ impl Raft {
         if !own_term && !planted!(self.config, ChangeBeforeOwnTerm) {
             return Err(MembershipError::TermNotCommitted);
         }
-        let under_way =
+        let in_progress =
             self.memberships.current().is_joint() || self.memberships.index() > self.commit;
-        if under_way && !planted!(self.config, TwoChangesAtOnce) {
+        if in_progress && !planted!(self.config, TwoChangesAtOnce) {
             return Err(MembershipError::InProgress);
         }
         let next = self.memberships.current().apply(change)?;

@@ -208,10 +208,10 @@ impl Raft {
             return;
         }
         let heard = leader.quorum(&self.config, u64::MAX, |peer| peer.last_heard.as_nanos());
-        let patience = self.config.election_timeout_max;
+        let timeout = self.config.election_timeout_max;
         // A lease that others wait for anyhow is used to its end.
         let lease = leader.lease_until.max(leader.inherit_until);
-        let end = Instant::from_nanos(heard).after(patience).max(lease);
+        let end = Instant::from_nanos(heard).after(timeout).max(lease);
         if self.now >= end {
             self.become_follower(self.hard_state.term, None, RoleReason::QuorumLost);
             return;

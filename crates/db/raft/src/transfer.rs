@@ -26,7 +26,7 @@ pub(crate) struct Transfers {
     /// Tickets given out; each has the next number.
     number: u32,
     revoked: u32,
-    under_way: Option<Transfer>,
+    active: Option<Transfer>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,13 +37,13 @@ struct Transfer {
 
 impl Transfers {
     pub(crate) fn blocks_lease(&self, config: &Config) -> bool {
-        self.under_way.is_some() && !planted!(config, LeaseKeptOnTransfer)
+        self.active.is_some() && !planted!(config, LeaseKeptOnTransfer)
     }
 }
 
 impl Leader {
     pub(crate) fn transfer_target(&self) -> Option<NodeId> {
-        self.transfers.under_way.map(|transfer| transfer.to)
+        self.transfers.active.map(|transfer| transfer.to)
     }
 
     pub(crate) const fn tickets_revoked(&self) -> u32 {
@@ -101,7 +101,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        leader.transfers.under_way = Some(Transfer { to, deadline });
+        leader.transfers.active = Some(Transfer { to, deadline });
         leader.transfers.number += 1;
         let held = leader.lease_until > Instant::EPOCH;
         if !keep_lease {
@@ -128,7 +128,7 @@ impl Raft {
         let has_time = |transfer: Transfer| {
             transfer.deadline.since(self.now) > self.config.election_timeout_max / 2
         };
-        if ready && !(has_holders && leader.transfers.under_way.is_some_and(has_time)) {
+        if ready && !(has_holders && leader.transfers.active.is_some_and(has_time)) {
             let number = leader.transfers.number;
             // No earlier leader has a lease, because this one has committed an entry. The field is
             // omitted when there is nothing to wait for, so that nodes without leases understand
@@ -155,7 +155,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else {
             return;
         };
-        let Some(transfer) = leader.transfers.under_way else {
+        let Some(transfer) = leader.transfers.active else {
             return;
         };
         let incoming = leader
@@ -182,7 +182,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let Some(transfer) = leader.transfers.under_way.take() else {
+        let Some(transfer) = leader.transfers.active.take() else {
             return;
         };
         leader.transfers.revoked = leader.transfers.number;
@@ -201,7 +201,7 @@ impl Raft {
     }
 
     pub(crate) fn end_transfer_by_stepping_down(&mut self, leader: &Leader) {
-        if let Some(transfer) = leader.transfers.under_way {
+        if let Some(transfer) = leader.transfers.active {
             let outcome = TransferOutcome::SteppedDown;
             self.emit(Event::TransferEnded {
                 to: transfer.to,

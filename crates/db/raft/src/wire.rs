@@ -135,8 +135,8 @@ pub fn encode(message: &Message, buffer: &mut BytesMut) {
         Message::RequestVoteReply(reply) => buffer.put_u8(reply.granted.into()),
         Message::AppendEntries(append) => encode_append(append, buffer),
         Message::AppendEntriesReply(reply) => encode_append_reply(reply, buffer),
-        Message::InstallSnapshot(piece) => encode_piece(piece, buffer),
-        Message::InstallSnapshotReply(reply) => encode_piece_reply(reply, buffer),
+        Message::InstallSnapshot(chunk) => encode_chunk(chunk, buffer),
+        Message::InstallSnapshotReply(reply) => encode_chunk_reply(reply, buffer),
         Message::TimeoutNow(request) => buffer.put_u32_le(request.number),
         Message::ReadIndex(request) => buffer.put_u64_le(request.batch),
         Message::ReadIndexReply(reply) => {
@@ -148,7 +148,7 @@ pub fn encode(message: &Message, buffer: &mut BytesMut) {
         }
         Message::SnapshotOffer(offer) => nearest::encode_offer(offer, buffer),
         Message::PullSnapshot(question) => nearest::encode_pull(question, buffer),
-        Message::SnapshotPiece(piece) => nearest::encode_piece(piece, buffer),
+        Message::SnapshotPiece(chunk) => nearest::encode_chunk(chunk, buffer),
     }
 }
 
@@ -213,8 +213,8 @@ fn decode_fields(
         .into(),
         5 => decode_append(term, lease, input)?.into(),
         6 => decode_append_reply(term, input)?.into(),
-        7 => decode_piece(term, lease, input)?.into(),
-        8 => decode_piece_reply(term, input)?.into(),
+        7 => decode_chunk(term, lease, input)?.into(),
+        8 => decode_chunk_reply(term, input)?.into(),
         9 => TimeoutNow {
             term,
             number: input.u32()?,
@@ -237,7 +237,7 @@ fn decode_fields(
         }
         12 => nearest::decode_offer(term, input)?.into(),
         13 => nearest::decode_pull(term, input)?.into(),
-        14 => nearest::decode_piece(term, input)?.into(),
+        14 => nearest::decode_chunk(term, input)?.into(),
         found => {
             return Err(DecodeError::Unknown {
                 what: "message",
@@ -276,7 +276,7 @@ fn lease_words(message: &Message) -> [u64; 2] {
         }
         Message::RequestVoteReply(reply) => [nanos(reply.old_lease), 0],
         Message::AppendEntries(append) => grant(&append.lease),
-        Message::InstallSnapshot(piece) => grant(&piece.lease),
+        Message::InstallSnapshot(chunk) => grant(&chunk.lease),
         Message::TimeoutNow(request) => [request.void_at.get(), 0],
         _ => [0, 0],
     }
@@ -422,21 +422,21 @@ fn decode_append_reply(
     })
 }
 
-fn encode_piece(piece: &InstallSnapshot, buffer: &mut BytesMut) {
-    buffer.reserve(128 + piece.data.len());
-    buffer.put_u64_le(piece.session.0);
-    buffer.put_u64_le(piece.round.0);
-    buffer.put_u32_le(piece.revoked);
-    encode_base(&piece.base, buffer);
-    buffer.put_u64_le(piece.snapshot.0);
-    buffer.put_u64_le(piece.offset);
-    buffer.put_u32_le(piece.crc);
-    buffer.put_u8(piece.done.into());
-    buffer.put_u32_le(length(piece.data.len()));
-    buffer.put_slice(&piece.data);
+fn encode_chunk(chunk: &InstallSnapshot, buffer: &mut BytesMut) {
+    buffer.reserve(128 + chunk.data.len());
+    buffer.put_u64_le(chunk.session.0);
+    buffer.put_u64_le(chunk.round.0);
+    buffer.put_u32_le(chunk.revoked);
+    encode_base(&chunk.base, buffer);
+    buffer.put_u64_le(chunk.snapshot.0);
+    buffer.put_u64_le(chunk.offset);
+    buffer.put_u32_le(chunk.crc);
+    buffer.put_u8(chunk.done.into());
+    buffer.put_u32_le(length(chunk.data.len()));
+    buffer.put_slice(&chunk.data);
 }
 
-fn decode_piece(
+fn decode_chunk(
     term: Term,
     lease: LeaseGrant,
     input: &mut Input<'_>,
@@ -481,7 +481,7 @@ fn decode_base(input: &mut Input<'_>) -> Result<LogBase, DecodeError> {
     })
 }
 
-fn encode_piece_reply(reply: &InstallSnapshotReply, buffer: &mut BytesMut) {
+fn encode_chunk_reply(reply: &InstallSnapshotReply, buffer: &mut BytesMut) {
     buffer.put_u64_le(reply.session.0);
     buffer.put_u64_le(reply.round.0);
     put_duration(buffer, reply.promise);
@@ -498,7 +498,7 @@ fn encode_piece_reply(reply: &InstallSnapshotReply, buffer: &mut BytesMut) {
     }
 }
 
-fn decode_piece_reply(
+fn decode_chunk_reply(
     term: Term,
     input: &mut Input<'_>,
 ) -> Result<InstallSnapshotReply, DecodeError> {

@@ -242,8 +242,8 @@ mod tests {
             id: n(9),
             zone: zone("a"),
         };
-        let stranger = ChangeError::NotMember { id: n(9) };
-        assert_eq!(joint.with_zone_change(&elsewhere), Err(stranger));
+        let not_member = ChangeError::NotMember { id: n(9) };
+        assert_eq!(joint.with_zone_change(&elsewhere), Err(not_member));
     }
 
     #[test]

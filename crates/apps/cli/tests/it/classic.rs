@@ -288,7 +288,7 @@ async fn scenario_4_a_leader_without_a_majority_serves_until_its_lease_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn scenario_5_two_followers_alone_elect_nobody_and_serve_nothing() {
+async fn scenario_5_two_followers_alone_elect_no_leader_and_serve_nothing() {
     let mut five = Five::start("2s").await;
     five.set_and_get(&["SET a 1"]).await;
     let followers = five.followers();

@@ -207,7 +207,7 @@ async fn recovered(out: &str, into: &Path) -> (Process, Client, BTreeMap<Vec<u8>
 /// Everything ends at once, while slots move and commands in several groups are under way. Who has all directories has
 /// everything; without a group its slots are empty, and the others whole.
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_that_were_cut_off_in_the_middle_become_one() {
+async fn groups_killed_during_migrations_and_transactions_become_one() {
     const PAIRS: u64 = 12;
     let directory = tempfile::tempdir().unwrap();
     let mut old = Cluster::start(&directory.path().join("old"), 3);

@@ -216,7 +216,7 @@ impl World {
             rates.insert(part.seller.clone(), (*id, price - understated));
             part.money += price;
         }
-        let (provider, patience) = ("bank".into(), HOLD);
+        let provider = "bank".into();
         let checkout = Checkout {
             buyer,
             request: "key".to_owned(),
@@ -224,7 +224,10 @@ impl World {
             method: if is_direct {
                 Method::Direct
             } else {
-                Method::Later { provider, patience }
+                Method::Later {
+                    provider,
+                    patience: HOLD,
+                }
             },
             shown: None,
             destination: Destination::Address(Box::new(address)),

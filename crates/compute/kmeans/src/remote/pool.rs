@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use listen::{Door, Tls, probe};
+use listen::{Protocol, Tls, probe};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
@@ -299,7 +299,7 @@ impl Pool {
     async fn reach(&self, slot: &mut Slot) -> Option<Worker> {
         let address = slot.address.clone()?;
         // Else this would show only as a call that breaks.
-        if self.tls.is_none() && probe(&address).await == Some(Door::Encrypted) {
+        if self.tls.is_none() && probe(&address).await == Some(Protocol::Encrypted) {
             tracing::warn!(role = self.role, %address, "a worker speaks TLS only: --tls-dir is missing");
             slot.gone = true;
             return None;

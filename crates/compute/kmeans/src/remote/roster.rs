@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::service::ServiceDoor;
+use kv_client::service::ServiceListener;
 use listen::{Arrivals, Identity, Reach, Stream, Tls};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -85,10 +85,10 @@ impl Roster {
         workers: usize,
         no_worker_timeout: Duration,
     ) -> Result<Self, listen::Error> {
-        let listener = ServiceDoor {
+        let listener = ServiceListener {
             reach: Reach::Known,
             tls: Some(tls.clone()),
-            ..ServiceDoor::default()
+            ..ServiceListener::default()
         };
         let arrivals = listener.open(&address.to_string())?;
         let port = arrivals.local_addr().port();

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kmeans_kernels::{Isa, Scale};
-use kv_client::service::ServiceDoor;
+use kv_client::service::ServiceListener;
 use launch::RequireCertificate;
 use listen::Tls;
 use stdx::Prng;
@@ -38,7 +38,7 @@ pub struct WorkerConfig {
     /// Where it listens; port 0 is any.
     pub listen: SocketAddr,
     /// Who may, and whether it is encrypted.
-    pub door: ServiceDoor,
+    pub door: ServiceListener,
     /// Encryption with other workers, if they want it.
     pub tls: Option<Tls>,
     /// Threads for a part.
@@ -63,9 +63,9 @@ pub async fn serve(
     ready: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> std::io::Result<()> {
-    let door = config.door.clone();
-    let guard = RequireCertificate::new(door.tls.as_ref());
-    let arrivals = door.open(&config.listen.to_string());
+    let listener = config.door.clone();
+    let guard = RequireCertificate::new(listener.tls.as_ref());
+    let arrivals = listener.open(&config.listen.to_string());
     let arrivals = arrivals.map_err(std::io::Error::other)?;
     let local = arrivals.local_addr();
     ready(local);
@@ -84,7 +84,7 @@ pub async fn serve(
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     tonic::transport::Server::builder()
-        .layer(door)
+        .layer(listener)
         .initial_stream_window_size(super::WINDOW_BYTES)
         .initial_connection_window_size(super::WINDOW_BYTES)
         .add_service(InterceptedService::new(server, guard))

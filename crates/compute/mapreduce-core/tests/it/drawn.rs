@@ -145,7 +145,7 @@ impl World {
 
     /// A worker's connection breaks; it may come back, or another one in its place.
     fn leave(&mut self) {
-        let worker = self.anybody();
+        let worker = self.random_worker();
         self.job.on_disconnected(self.now, worker);
         let mut hand = self.hands.remove(&worker).unwrap_or_default();
         (hand.knows_us, hand.inbox) = (false, VecDeque::new());
@@ -157,14 +157,14 @@ impl World {
         }
     }
 
-    fn anybody(&mut self) -> WorkerId {
+    fn random_worker(&mut self) -> WorkerId {
         let at = self.prng.index(self.hands.len());
         *self.hands.keys().nth(at).expect("less than there are")
     }
 
     /// A worker hears what was sent to it, and says something.
     fn act(&mut self) {
-        let worker = self.anybody();
+        let worker = self.random_worker();
         let hand = self.hands.get_mut(&worker).expect("it is there");
         if !hand.knows_us {
             hand.knows_us = true;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use kv::service::{ServiceArgs, ServiceDoor};
+use kv::service::{ServiceArgs, ServiceListener};
 use kv::store::Location;
 use listen::{Demand, Reach, Tls};
 use monitor::Port;
@@ -29,7 +29,7 @@ pub(crate) struct CoordinatorArgs {
     #[arg(long, default_value = "127.0.0.1:7480", value_name = "ADDR")]
     listen: SocketAddr,
     #[command(flatten)]
-    door: ServiceArgs,
+    listener: ServiceArgs,
     /// Job state: a directory, or the gRPC addresses of a Kontiki cluster, which allows a standby
     /// coordinator
     #[arg(long, default_value = "./kontiki-mr", value_name = "DIR|ADDR,..")]
@@ -55,7 +55,7 @@ pub(crate) struct WorkerArgs {
     #[arg(long, default_value = "127.0.0.1:0", value_name = "ADDR")]
     listen: SocketAddr,
     #[command(flatten)]
-    door: ServiceArgs,
+    listener: ServiceArgs,
     /// Address that other workers connect to [default: the listen address]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
@@ -82,7 +82,7 @@ pub(crate) struct WorkerArgs {
 impl CoordinatorArgs {
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.store()?;
-        check_listeners(&self.door, self.listen, self.http_listen.as_deref())
+        check_listeners(&self.listener, self.listen, self.http_listen.as_deref())
     }
 
     fn store(&self) -> Result<Location, Error> {
@@ -94,7 +94,7 @@ impl CoordinatorArgs {
 
 impl WorkerArgs {
     pub(crate) fn check(&self) -> Result<(), Error> {
-        check_listeners(&self.door, self.listen, self.http_listen.as_deref())
+        check_listeners(&self.listener, self.listen, self.http_listen.as_deref())
     }
 }
 
@@ -108,7 +108,7 @@ fn check_listeners(args: &ServiceArgs, grpc: SocketAddr, http: Option<&str>) -> 
     Ok(())
 }
 
-fn bind_http(address: Option<&str>, access: &ServiceDoor) -> Result<Option<Port>, Error> {
+fn bind_http(address: Option<&str>, access: &ServiceListener) -> Result<Option<Port>, Error> {
     let port = address.map(|address| Port::bind(address, access.reach, access.tls.clone()));
     Ok(port.transpose()?)
 }
@@ -120,7 +120,7 @@ pub(crate) async fn coordinator(
     let store = args.store()?;
     let config = CoordinatorConfig {
         listen: args.listen,
-        door: args.door.door().await?,
+        door: args.listener.door().await?,
         store,
         registry: program.registry,
     };
@@ -150,7 +150,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         coordinators: args.at.coordinator,
         slots,
         listen: args.listen,
-        door: args.door.door().await?,
+        door: args.listener.door().await?,
         advertise: args.advertise,
         dir: args
             .dir

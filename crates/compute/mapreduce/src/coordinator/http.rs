@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kv::service::ServiceDoor;
+use kv::service::ServiceListener;
 use mapreduce_core::{Outcome, StageView};
 use mapreduce_data::storage;
 use monitor::{Console, Exposition, Problem, Refusal, Reply, Request, Service, label, reply};
@@ -33,7 +33,7 @@ const NOT_LEADING: &str = "this coordinator does not lead: it is starting, or st
 pub(super) struct Pages {
     /// The event loop, while this coordinator leads.
     pub(super) leading: watch::Receiver<Option<mpsc::Sender<Input>>>,
-    pub(super) access: ServiceDoor,
+    pub(super) access: ServiceListener,
     /// The directory for histories before they are uploaded to an object store.
     pub(super) scratch: PathBuf,
 }

@@ -27,7 +27,7 @@ pub(crate) struct Leader {
 impl Leader {
     pub(crate) fn new(store: Store, owner: u64, address: SocketAddr) -> Self {
         let clock = time::Instant::now();
-        let times = LeaderTimes::new(limits::LEADER_RENEW, limits::LEADER_PATIENCE);
+        let times = LeaderTimes::new(limits::LEADER_RENEW, limits::LEADER_TIMEOUT);
         let leadership = Leadership::new(owner, address.to_string(), times, now(clock));
         Self {
             store,
@@ -86,7 +86,7 @@ impl Leader {
         }
         let ask = self.leadership.poll_ask(now(self.clock))?;
         // An answer that comes too late to be of use is not waited for.
-        let asked = time::timeout(limits::LEADER_PATIENCE, self.ask(ask)).await;
+        let asked = time::timeout(limits::LEADER_TIMEOUT, self.ask(ask)).await;
         let asked = asked.unwrap_or_else(|_| Err(Error::new("the store gives no answer")));
         let answer = match asked {
             Ok(answer) => {

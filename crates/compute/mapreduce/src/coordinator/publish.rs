@@ -321,7 +321,7 @@ pub(crate) fn publish(
     let since = Instant::now();
     loop {
         match publish_once(storage, job, &inputs, receipt) {
-            Err(error) if is_passing(&error) && since.elapsed() < limits::PUBLISH_PATIENCE => {
+            Err(error) if is_passing(&error) && since.elapsed() < limits::PUBLISH_TIMEOUT => {
                 tracing::warn!("retrying to publish: {}", error.line());
                 sleep(limits::PUBLISH_PAUSE);
             }

@@ -297,7 +297,7 @@ async fn with_timeout<T>(
     answer: impl Future<Output = Result<T, tonic::Status>>,
 ) -> Result<T, Trouble> {
     let late = |_| Trouble::There(Error::new("timed out"));
-    timeout(limits::FETCH_PATIENCE, answer)
+    timeout(limits::FETCH_TIMEOUT, answer)
         .await
         .map_err(late)?
         .map_err(|status| Trouble::There(Error::new(status.message())))
@@ -495,6 +495,6 @@ mod tests {
         };
         let (fetched, _connection) = tokio::join!(fetcher.fetch_one(0), replace);
         assert!(fetched.is_none());
-        assert!(since.elapsed() < limits::FETCH_PATIENCE / 2);
+        assert!(since.elapsed() < limits::FETCH_TIMEOUT / 2);
     }
 }

@@ -1,6 +1,6 @@
 //! A worker's HTTP port: metrics and health checks.
 
-use kv::service::ServiceDoor;
+use kv::service::ServiceListener;
 use monitor::{Exposition, Refusal, Reply, Request, Service, reply};
 use tokio::sync::watch;
 
@@ -20,7 +20,7 @@ pub(crate) struct Load {
 pub(super) struct Pages {
     pub(super) load: watch::Receiver<Load>,
     pub(super) slots: u32,
-    pub(super) access: ServiceDoor,
+    pub(super) access: ServiceListener,
 }
 
 impl Service for Pages {

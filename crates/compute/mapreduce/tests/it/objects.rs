@@ -60,10 +60,10 @@ impl Trap {
     fn wait(&self) -> String {
         let state = self.state.lock().unwrap();
         let is_set = |state: &mut State| *state == State::Set;
-        let patience = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let (_state, waited) = self
             .changed
-            .wait_timeout_while(state, patience, is_set)
+            .wait_timeout_while(state, timeout, is_set)
             .unwrap();
         assert!(!waited.timed_out(), "nobody wrote {}", self.name);
         self.path.lock().unwrap().clone()
@@ -256,9 +256,9 @@ fn a_worker_that_may_not_write_says_so() {
     let store = Store::start(|_| true);
     let lab = Lab::new(1).on_store(OUTPUT, store.environment());
     let environment = stores::environment(&store.url(), "another-key");
-    let stranger = Lab::new(0).on_store(OUTPUT, environment);
+    let unauthorized = Lab::new(0).on_store(OUTPUT, environment);
     let cluster = Cluster::new(&lab);
-    let _worker = stranger.worker(&cluster.address);
+    let _worker = unauthorized.worker(&cluster.address);
     let job = cluster.submit(&["--reduces", "1", "--max-worker-failures", "2"]);
     eventually("the job fails", || {
         cluster.status(&job).contains(" failed\n")

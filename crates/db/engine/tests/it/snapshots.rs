@@ -54,9 +54,9 @@ fn both_engines_give_the_same_bytes() {
 #[test]
 fn a_snapshot_shows_nothing_of_what_is_written_while_it_is_read() {
     // From memory, from the disk, and from memory while records are dropped from it.
-    for (photo_mib, memory_mib) in [(512, 512), (0, 512), (512, 1)] {
+    for (snapshot_mib, memory_mib) in [(512, 512), (0, 512), (512, 1)] {
         let options = Options {
-            photo_bytes_max: ByteSize::mib(photo_mib),
+            photo_bytes_max: ByteSize::mib(snapshot_mib),
             memory_bytes_max: ByteSize::mib(memory_mib),
             ..Options::default()
         };

@@ -39,7 +39,7 @@ fn a_leader_that_hands_over_shows_no_lease_takes_no_write_and_names_the_next() {
 }
 
 #[test]
-fn a_leader_whose_hand_over_comes_to_nothing_says_so_and_serves_again() {
+fn a_leader_whose_transfer_fails_says_so_and_serves_again() {
     let mut trio = Trio::new(CONFIG);
     trio.away = Some(1);
     trio.groups[0].transfer(trio.now, Some(id(1)), Some(()));
@@ -81,7 +81,7 @@ fn a_leader_with_a_full_disk_is_alone_until_another_has_room() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_stays_only_while_all_are() {
+fn a_partitioned_leader_stays_only_while_all_nodes_are_partitioned() {
     let mut trio = Trio::new(CONFIG);
     for at in [2, 1, 0] {
         trio.groups[at].set_cut_off(true);

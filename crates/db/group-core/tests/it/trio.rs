@@ -183,7 +183,7 @@ impl Trio {
             away: None,
         };
         let leader = trio.until_another_leads(None);
-        trio.hand_over(leader, 0);
+        trio.transfer_leadership(leader, 0);
         trio
     }
 
@@ -196,7 +196,7 @@ impl Trio {
             .expect("it was waited for")
     }
 
-    pub(crate) fn hand_over(&mut self, from: usize, to: usize) {
+    pub(crate) fn transfer_leadership(&mut self, from: usize, to: usize) {
         self.until(|trio| trio.shown[from].leadership.serves);
         self.groups[from].transfer(self.now, Some(id(to)), None);
         self.until(|trio| trio.shown[to].leadership.serves);

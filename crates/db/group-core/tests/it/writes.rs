@@ -149,7 +149,7 @@ fn an_old_lease_is_waited_out_by_as_many_as_may_be_held() {
 }
 
 #[test]
-fn nobody_waits_for_an_old_lease_longer_than_for_a_leader() {
+fn no_client_waits_for_an_old_lease_longer_than_for_a_leader() {
     let (mut trio, leader) = waiting(Config {
         leader_wait: 10 * MS,
         ..CONFIG
@@ -191,7 +191,7 @@ fn a_tick_is_proposed_when_a_deadline_has_come_and_only_then() {
 
 /// A tick that was cut off still counted as under way, until the log had grown to its place again.
 #[test]
-fn a_tick_of_an_earlier_reign_keeps_no_other_back() {
+fn a_tick_of_an_earlier_term_blocks_no_later_one() {
     let mut trio = Trio::new(Config {
         entry_delay: Duration::ZERO,
         ..CONFIG
@@ -204,7 +204,7 @@ fn a_tick_of_an_earlier_reign_keeps_no_other_back() {
     let other = trio.until_another_leads(Some(0));
     trio.away = None;
     trio.until(|trio| !trio.groups[0].has_proposals());
-    trio.hand_over(other, 0);
+    trio.transfer_leadership(other, 0);
     trio.until(|trio| trio.groups[0].host.next_deadline().is_none());
 }
 

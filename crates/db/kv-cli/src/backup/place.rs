@@ -211,7 +211,7 @@ impl Write for Target {
 /// A file that gets its name when it is whole. Dropped before, it is removed.
 pub(super) struct Draft {
     file: File,
-    /// Written since the last piece.
+    /// Written since the last chunk.
     waiting: usize,
     path: PathBuf,
     /// What it is called until then.

@@ -1,7 +1,7 @@
 //! `kontiki restore`: a backup into an empty cluster, all of it or nothing.
 //!
 //! The backup is read twice: first to its end, because nothing may be begun with a damaged one; then
-//! its records go into the log, a few pieces at once. Every step may be repeated, so nodes may fail
+//! its records go into the log, a few chunks at once. Every step may be repeated, so nodes may fail
 //! meanwhile.
 
 use std::collections::hash_map::RandomState;
@@ -123,20 +123,20 @@ pub fn check(place: &Place) -> Result<Checked> {
     })
 }
 
-/// Reads a backup once more, and gives out its records in pieces.
+/// Reads a backup once more, and gives out its records in chunks.
 ///
 /// # Errors
 ///
 /// If it is unreadable or damaged.
-pub fn pieces(place: &Place, pieces: &mpsc::Sender<Bytes>) -> Result<()> {
+pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
     let (mut contents, bar) = open(place)?;
-    let mut piece = BytesMut::new();
+    let mut chunk = BytesMut::new();
     loop {
         let records = contents.next().map_err(unreadable)?;
         let length = records.map_or(usize::MAX / 2, <[u8]>::len);
-        if !piece.is_empty() && piece.len() + length > STEP_BYTES {
+        if !chunk.is_empty() && chunk.len() + length > STEP_BYTES {
             // If the receiver has stopped, it reports why.
-            if pieces.blocking_send(piece.split().freeze()).is_err() {
+            if chunks.blocking_send(chunk.split().freeze()).is_err() {
                 return Ok(());
             }
         }
@@ -144,7 +144,7 @@ pub fn pieces(place: &Place, pieces: &mpsc::Sender<Bytes>) -> Result<()> {
             bar.finish_and_clear();
             return Ok(());
         };
-        piece.extend_from_slice(records);
+        chunk.extend_from_slice(records);
         bar.set_position(contents.file_bytes());
     }
 }
@@ -176,10 +176,10 @@ impl Restoring {
 
     /// Sends all records, and ends.
     async fn fill(&self, place: Place, count: u64) -> Result<()> {
-        let (sender, mut pieces) = mpsc::channel(STEPS_AT_ONCE);
-        let reading = spawn_blocking(move || self::pieces(&place, &sender));
+        let (sender, mut chunks) = mpsc::channel(STEPS_AT_ONCE);
+        let reading = spawn_blocking(move || self::chunks(&place, &sender));
         let mut steps = JoinSet::new();
-        while let Some(records) = pieces.recv().await {
+        while let Some(records) = chunks.recv().await {
             if steps.len() == STEPS_AT_ONCE
                 && let Some(step) = steps.join_next().await
             {

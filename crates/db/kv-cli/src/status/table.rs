@@ -161,16 +161,16 @@ impl Cluster {
     /// How many clients each node has; those who send lines are told apart.
     fn clients(&self) -> String {
         let of_node = |node: &Node| {
-            let doors = node
+            let listeners = node
                 .clients
                 .iter()
                 .filter(|(name, clients)| clients.active + clients.dropped > 0 && *name != "line");
-            let doors: Vec<String> = doors
+            let listeners: Vec<String> = listeners
                 .map(|(name, Clients { active, dropped })| {
                     format!("{active} {name} ({dropped} dropped)")
                 })
                 .collect();
-            (!doors.is_empty()).then(|| format!("node {}: {}", node.id, doors.join(", ")))
+            (!listeners.is_empty()).then(|| format!("node {}: {}", node.id, listeners.join(", ")))
         };
         match self
             .nodes
@@ -186,7 +186,7 @@ impl Cluster {
 
     /// The line protocol's clients; empty if that frontend is disabled.
     fn lines(&self) -> String {
-        let doors = self.nodes.iter().filter_map(|node| {
+        let listeners = self.nodes.iter().filter_map(|node| {
             let line = node.line.as_ref()?;
             let (id, active, dropped) = (node.id, line.active, line.dropped);
             let unread = match line.answers_dropped {
@@ -197,9 +197,9 @@ impl Cluster {
                 "node {id}: {active} active, {dropped} dropped{unread}"
             ))
         });
-        match doors.collect::<Vec<_>>().as_slice() {
+        match listeners.collect::<Vec<_>>().as_slice() {
             [] => String::new(),
-            doors => format!("\nline clients  {}\n", doors.join("; ")),
+            listeners => format!("\nline clients  {}\n", listeners.join("; ")),
         }
     }
 

@@ -67,15 +67,15 @@ fn zones_and_what_waits_for_them_are_told() {
 
 #[test]
 fn clients_that_send_lines_are_counted() {
-    let door = |active, answers_dropped| LineDoor {
+    let listener = |active, answers_dropped| LineDoor {
         address: "h:5555".to_owned(),
         active,
         dropped: 7,
         answers_dropped,
     };
     let (mut first, mut second) = (status(1, Role::Leader, 3), status(2, Role::Follower, 3));
-    first.1.1.line = Some(door(2, 0));
-    second.1.1.line = Some(door(0, 9));
+    first.1.1.line = Some(listener(2, 0));
+    second.1.1.line = Some(listener(0, 9));
     let text = summarise(&BTreeMap::from([first, second]), &BTreeMap::new()).table();
     let told = "\nline clients  node 1: 2 active, 7 dropped; \
                 node 2: 0 active, 7 dropped, 9 answers unread\n";
@@ -83,14 +83,18 @@ fn clients_that_send_lines_are_counted() {
 }
 
 #[test]
-fn the_clients_of_each_door_are_counted() {
-    let door = |name: &str, active, dropped| Door {
+fn the_clients_of_each_listener_are_counted() {
+    let listener = |name: &str, active, dropped| Door {
         name: name.to_owned(),
         active,
         dropped,
     };
     let (mut first, second) = (status(1, Role::Leader, 3), status(2, Role::Follower, 3));
-    first.1.1.doors = vec![door("redis", 2, 7), door("grpc", 1, 0), door("http", 0, 0)];
+    first.1.1.doors = vec![
+        listener("redis", 2, 7),
+        listener("grpc", 1, 0),
+        listener("http", 0, 0),
+    ];
     let text = summarise(&BTreeMap::from([first, second]), &BTreeMap::new()).table();
     let told = "\nclients  node 1: 1 grpc (0 dropped), 2 redis (7 dropped)\n";
     assert!(text.contains(told), "{text}");

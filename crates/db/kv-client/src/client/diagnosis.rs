@@ -5,7 +5,7 @@ use core::error::Error as _;
 use std::collections::BTreeMap;
 
 use listen::grpc::distrust;
-use listen::{Door, probe};
+use listen::{Protocol, probe};
 use stdx::error::chain;
 use tonic::{Code, Status};
 
@@ -65,19 +65,19 @@ impl Search {
     }
 
     /// Describes the mismatch with a server that answers plaintext in this protocol.
-    fn describe(&self, protocol: Door, status: &Status) -> Option<&'static str> {
+    fn describe(&self, protocol: Protocol, status: &Status) -> Option<&'static str> {
         match protocol {
-            Door::Redis => {
+            Protocol::Redis => {
                 Some("is a port for Redis clients, not the gRPC port of a node (7379 by default)")
             }
-            Door::Encrypted if !self.is_encrypted => Some(
+            Protocol::Encrypted if !self.is_encrypted => Some(
                 "speaks TLS only: name a directory with its authority's ca.crt (--tls-dir, KONTIKI_TLS_DIR)",
             ),
-            Door::Encrypted if !is_of_http(status) => None,
-            Door::Http | Door::Encrypted => {
+            Protocol::Encrypted if !is_of_http(status) => None,
+            Protocol::Http | Protocol::Encrypted => {
                 Some("is a port for HTTP, not the gRPC port of a node (7379 by default)")
             }
-            Door::Grpc => None,
+            Protocol::Grpc => None,
         }
     }
 

@@ -9,7 +9,7 @@ use kv_core::{
     SystemChange, hash_slot,
 };
 
-use crate::shards::{ELSEWHERE, Group, HELD, add, hand_over, slot_of, value};
+use crate::shards::{ELSEWHERE, Group, HELD, add, migrate_slot, slot_of, value};
 
 const SETTLE: PartStep<'_> = PartStep::Settle { for_ms: 100 };
 const STAND: PartStep<'_> = PartStep::Stand { for_ms: 100 };
@@ -144,7 +144,7 @@ fn what_several_groups_know_becomes_the_state_of_one() {
     }
     let removal = Command::Delete { keys: vec![b"key"] };
     one.run(&removal);
-    hand_over(&mut one, &mut two, 1, "key");
+    migrate_slot(&mut one, &mut two, 1, "key");
     two.put("key", "4");
     two.run(&removal);
     let names = [SHARDS, DOORS, RESTORES, b"users"];

@@ -86,7 +86,7 @@ pub(crate) const ELSEWHERE: Reply = Reply::Error(ReplyError::Elsewhere);
 pub(crate) const HELD: Reply = Reply::Error(ReplyError::Held);
 
 /// Moves the slot of a key from one group to another.
-pub(crate) fn hand_over(from: &mut Group, to: &mut Group, id: u64, key: &str) {
+pub(crate) fn migrate_slot(from: &mut Group, to: &mut Group, id: u64, key: &str) {
     let slots = slot_of(key);
     let open = ShiftStep::Open {
         slots: slots.clone(),
@@ -135,7 +135,7 @@ fn a_slot_moves_with_all_that_is_known_of_its_keys() {
     });
     let removed = one.machine.versions_of(&SlotSet::all());
     assert_eq!(removed, [(hash_slot(b"key"), 2)]);
-    hand_over(&mut one, &mut two, 1, "key");
+    migrate_slot(&mut one, &mut two, 1, "key");
     assert_eq!(two.get("key"), value("2"));
     assert_eq!(one.get("key"), ELSEWHERE);
     assert_eq!(one.get("gone"), value("1"));
@@ -149,7 +149,7 @@ fn a_slot_moves_with_all_that_is_known_of_its_keys() {
     two.now_ms += 5_000;
     assert_eq!(two.get("{key}2"), Reply::Value(None));
     // And back again: an old step of the first time changes nothing.
-    hand_over(&mut two, &mut one, 2, "key");
+    migrate_slot(&mut two, &mut one, 2, "key");
     let slots = slot_of("key");
     assert_eq!(one.shift(1, ShiftStep::Freeze { slots }), Reply::Nil);
     assert_eq!(one.get("key"), value("2"));

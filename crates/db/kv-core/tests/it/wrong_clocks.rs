@@ -40,7 +40,7 @@ struct Node {
     /// By how much its time of day is ahead.
     error_ms: i64,
     /// Its memory; `None` while it is down.
-    keeper: Option<Timekeeper>,
+    timekeeper: Option<Timekeeper>,
     /// Its disk.
     machine: StateMachine,
     table: MapTable,
@@ -92,8 +92,8 @@ impl Node {
         }
         self.applied = log.len();
         let now = self.clock(now_ms);
-        if let Some(keeper) = &mut self.keeper {
-            keeper.applied(now, self.machine.time());
+        if let Some(timekeeper) = &mut self.timekeeper {
+            timekeeper.applied(now, self.machine.time());
         }
     }
 }
@@ -106,7 +106,7 @@ impl World {
             started_ms: prng.below(1 << 40),
             drift_ppm: prng.below(DRIFT_PPM_MAX),
             error_ms: 0,
-            keeper: None,
+            timekeeper: None,
             machine: StateMachine::default(),
             table: MapTable::default(),
             applied: 0,
@@ -136,7 +136,7 @@ impl World {
     pub(crate) fn up(&self) -> usize {
         self.nodes
             .iter()
-            .filter(|node| node.keeper.is_some())
+            .filter(|node| node.timekeeper.is_some())
             .count()
     }
 
@@ -145,7 +145,7 @@ impl World {
     }
 
     pub(crate) fn is_up(&self, at: usize) -> bool {
-        self.nodes[at].keeper.is_some()
+        self.nodes[at].timekeeper.is_some()
     }
 
     pub(crate) fn leap_clock(&mut self, at: usize) {
@@ -178,7 +178,7 @@ impl World {
     pub(crate) fn start(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let now = node.clock(self.now_ms);
-        node.keeper = Some(Timekeeper::new(node.id, now, node.machine.time()));
+        node.timekeeper = Some(Timekeeper::new(node.id, now, node.machine.time()));
         for other in 0..self.nodes.len() {
             self.tell(other, at, 0);
             self.tell(at, other, 0);
@@ -186,7 +186,7 @@ impl World {
     }
 
     pub(crate) fn stop(&mut self, at: usize) {
-        self.nodes[at].keeper = None;
+        self.nodes[at].timekeeper = None;
         self.reports.retain(|(_, to, ..)| *to != at);
         if self.leader == Some(at) {
             self.leader = None;
@@ -195,11 +195,13 @@ impl World {
 
     fn tell(&mut self, from: usize, to: usize, delay_ms: u64) {
         let sender = &self.nodes[from];
-        if from == to || self.nodes[to].keeper.is_none() {
+        if from == to || self.nodes[to].timekeeper.is_none() {
             return;
         }
-        let Some(keeper) = &sender.keeper else { return };
-        let report = keeper.report(sender.clock(self.now_ms), sender.date_ms(self.now_ms));
+        let Some(timekeeper) = &sender.timekeeper else {
+            return;
+        };
+        let report = timekeeper.report(sender.clock(self.now_ms), sender.date_ms(self.now_ms));
         let arrival = self.now_ms + delay_ms;
         self.reports.push((arrival, to, sender.id, report));
         if delay_ms == 0 {
@@ -215,31 +217,31 @@ impl World {
         {
             let node = &mut self.nodes[to];
             let now = node.clock(now_ms);
-            if let Some(keeper) = &mut node.keeper {
-                keeper.heard(now, from, report);
+            if let Some(timekeeper) = &mut node.timekeeper {
+                timekeeper.heard(now, from, report);
             }
         }
     }
 
     pub(crate) fn elect(&mut self) {
         if let Some(old) = self.leader.take()
-            && let Some(keeper) = &mut self.nodes[old].keeper
+            && let Some(timekeeper) = &mut self.nodes[old].timekeeper
         {
-            keeper.follow();
+            timekeeper.follow();
         }
         let at = self.pick();
-        if !self.has_majority() || self.nodes[at].keeper.is_none() {
+        if !self.has_majority() || self.nodes[at].timekeeper.is_none() {
             return;
         }
         let node = &mut self.nodes[at];
         let (now, date_ms) = (node.clock(self.now_ms), node.date_ms(self.now_ms));
-        let is_in_step = node.keeper.as_ref().unwrap().is_in_step();
+        let is_in_step = node.timekeeper.as_ref().unwrap().is_in_step();
         if !is_in_step || self.prng.chance(1, 2) {
             node.apply(self.now_ms, &self.log);
         }
         let applied = node.machine.time();
-        let keeper = node.keeper.as_mut().unwrap();
-        keeper.lead(now, date_ms, &self.voters, applied);
+        let timekeeper = node.timekeeper.as_mut().unwrap();
+        timekeeper.lead(now, date_ms, &self.voters, applied);
         self.leader = Some(at);
         self.elections += 1;
     }
@@ -247,9 +249,9 @@ impl World {
     pub(crate) fn propose(&mut self, batch: &Batch) {
         let Some(at) = self.leader else { return };
         let node = &self.nodes[at];
-        let keeper = node.keeper.as_ref().unwrap();
+        let timekeeper = node.timekeeper.as_ref().unwrap();
         let mut payload = BytesMut::new();
-        begin_payload(&mut payload, keeper.now_ms(node.clock(self.now_ms)));
+        begin_payload(&mut payload, timekeeper.now_ms(node.clock(self.now_ms)));
         payload.extend_from_slice(batch.bytes());
         self.log.push(payload);
     }
@@ -311,10 +313,10 @@ impl World {
         let node = &mut self.nodes[at];
         node.apply(self.now_ms, &self.log);
         let (now, date_ms) = (node.clock(self.now_ms), node.date_ms(self.now_ms));
-        let (applied, keeper) = (node.machine.time(), node.keeper.as_ref().unwrap());
-        if let Some(ahead_ms) = keeper.correction(now, date_ms, &self.voters, applied) {
+        let (applied, timekeeper) = (node.machine.time(), node.timekeeper.as_ref().unwrap());
+        if let Some(ahead_ms) = timekeeper.correction(now, date_ms, &self.voters, applied) {
             let mut payload = BytesMut::new();
-            begin_payload_with_calendar(&mut payload, keeper.now_ms(now), ahead_ms);
+            begin_payload_with_calendar(&mut payload, timekeeper.now_ms(now), ahead_ms);
             self.log.push(payload);
         }
     }
@@ -322,7 +324,7 @@ impl World {
     /// Every promise is kept by every node that is up and has applied all.
     fn check(&self) {
         for node in &self.nodes {
-            if node.keeper.is_none() || node.applied != self.log.len() {
+            if node.timekeeper.is_none() || node.applied != self.log.len() {
                 continue;
             }
             for (key, promise) in &self.promises {
@@ -392,7 +394,7 @@ fn clocks_that_leap_by_days_end_nothing_early_or_late_while_the_cluster_runs() {
                 }
                 5..8 => world.elect(),
                 8..10 if world.up() == world.nodes.len() => world.stop(at),
-                10..30 if world.nodes[at].keeper.is_none() => world.start(at),
+                10..30 if world.nodes[at].timekeeper.is_none() => world.start(at),
                 30..40 => world.promise(Deadline::After),
                 _ => {}
             }

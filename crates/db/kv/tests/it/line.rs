@@ -62,14 +62,14 @@ impl Client {
 }
 
 /// Waits until the frontend's counters are as wanted; they have no event to wait for.
-fn wait_for(handle: &Handle, patience: Duration, wanted: impl Fn(&LineStatus) -> bool) {
+fn wait_for(handle: &Handle, timeout: Duration, wanted: impl Fn(&LineStatus) -> bool) {
     let began = Instant::now();
     loop {
         let line = handle.monitor().status().line;
         if wanted(&line) {
             return;
         }
-        assert!(began.elapsed() < patience, "after {patience:?}: {line:?}");
+        assert!(began.elapsed() < timeout, "after {timeout:?}: {line:?}");
         thread::sleep(Duration::from_millis(5));
     }
 }

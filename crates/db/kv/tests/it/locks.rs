@@ -261,9 +261,9 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
         assert!(status.message().contains(what), "{status:?}");
     }
-    let mut impatient = Request::new(wanted("a", 1_000, 60_000));
-    impatient.set_timeout(Duration::from_secs(5));
-    let status = raw.acquire(impatient).await.unwrap_err();
+    let mut short_deadline = Request::new(wanted("a", 1_000, 60_000));
+    short_deadline.set_timeout(Duration::from_secs(5));
+    let status = raw.acquire(short_deadline).await.unwrap_err();
     assert!(
         status.message().contains("longer than this call may take"),
         "{status:?}"

@@ -163,11 +163,11 @@ async fn a_session_numbers_its_writes() {
     // By now the key exists, but this was asked before.
     let again = raw.txn(request.clone()).await.unwrap().into_inner();
     assert_eq!(again, first);
-    let anew = pb::TxnRequest {
+    let fresh = pb::TxnRequest {
         once: None,
         ..request
     };
-    assert!(!raw.txn(anew).await.unwrap().into_inner().succeeded);
+    assert!(!raw.txn(fresh).await.unwrap().into_inner().succeeded);
     frontends.close().await;
 }
 

@@ -66,7 +66,7 @@ async fn a_follower_answers_while_it_can_prove_how_old_its_data_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readonly_lets_a_redis_client_read_at_a_node_that_is_cut_off() {
+async fn readonly_lets_a_redis_client_read_at_a_partitioned_node() {
     let (mut cluster, follower) = with_follower().await;
     let options = Options {
         listen: "127.0.0.1:0".to_owned(),

@@ -188,7 +188,7 @@ async fn all_three_may_crash_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_over_without_losing_a_write() {
+async fn leadership_is_transferred_without_losing_a_write() {
     let cluster = TestCluster::started(3).await;
     let mut leader = cluster.leader().await;
     let stop = Arc::new(AtomicBool::new(false));
@@ -289,15 +289,15 @@ async fn a_follower_far_behind_gets_a_snapshot() {
 async fn a_node_of_another_cluster_is_refused() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
-    let stranger = cluster
+    let outsider = cluster
         .nodes
         .keys()
         .copied()
         .find(|id| *id != leader)
         .unwrap();
-    cluster.kill(stranger);
+    cluster.kill(outsider);
     // The same addresses, another name: another cluster that wants to be heard.
-    let mut config = cluster.config(stranger);
+    let mut config = cluster.config(outsider);
     config.data_dir = cluster.data_dir(n(99));
     let Cluster::Static { name, .. } = &mut config.cluster else {
         panic!("three nodes")
@@ -318,7 +318,7 @@ async fn a_node_of_another_cluster_is_refused() {
     );
     assert_eq!(cluster.handle(leader).monitor().status().term, before);
     drop(node);
-    cluster.start(stranger).await;
+    cluster.start(outsider).await;
     cluster.assert_agreement().await;
 }
 

@@ -299,8 +299,8 @@ fn grpc_client(frontends: &Frontends, user: Option<(&str, &str)>) -> kv::client:
 async fn the_same_users_call_over_grpc() {
     let frontends = Frontends::open().await;
     let mut admin = frontends.connect();
-    let nobody = grpc_client(&frontends, None);
-    let put = nobody.put("a:1", "x", Expiry::Never).await;
+    let anonymous = grpc_client(&frontends, None);
+    let put = anonymous.put("a:1", "x", Expiry::Never).await;
     assert_eq!(put, Outcome::Committed(()));
     talk(
         &mut admin,
@@ -315,7 +315,7 @@ async fn the_same_users_call_over_grpc() {
         Outcome::Rejected(failed) => failed.code,
         other => panic!("{other:?}"),
     };
-    let refused = code(nobody.put("a:1", "y", Expiry::Never).await);
+    let refused = code(anonymous.put("a:1", "y", Expiry::Never).await);
     assert_eq!(refused, Code::Unauthenticated);
     let wrong = grpc_client(&frontends, Some(("ann", "wrong")));
     let refused = wrong.get("a:1", Consistency::Stale).await.unwrap_err();

@@ -71,8 +71,8 @@ impl RaftNode {
             let host = &mut self.group.host;
             let vote = granted_vote(envelope.to, &envelope.message);
             host.outputs.votes.extend(vote);
-            if let Message::SnapshotPiece(piece) = &envelope.message {
-                host.outputs.pulled += u64::from(piece.done);
+            if let Message::SnapshotPiece(chunk) = &envelope.message {
+                host.outputs.pulled += u64::from(chunk.done);
             }
             let mut packet = Packet::encode(&envelope.message);
             packet.report = host.report_for(envelope.to);

@@ -11,7 +11,7 @@ use super::session::{LEFT, RIGHT};
 use crate::machine::Machine;
 
 /// What is read at once.
-const PIECE_BYTES: usize = 500;
+const BATCH_BYTES: usize = 500;
 
 /// What a watch knows of the keys.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl Watch {
     pub(super) fn look(&mut self, machine: &Machine, told: &mut Told) -> Result<(), Violation> {
         let database = machine.database();
         let next = self.next.max(LogIndex::new(1));
-        let Ok(piece) = database.history().since(next, PIECE_BYTES) else {
+        let Ok(batch) = database.history().since(next, BATCH_BYTES) else {
             told.gone += 1;
             let records = database.table().0.iter();
             let records = records.filter(|(_, (meta, _))| meta.kind == Kind::String);
@@ -36,14 +36,14 @@ impl Watch {
             self.next = machine.base.index.next();
             return self.check_balance(machine.base.index);
         };
-        for revision in &piece.revisions {
+        for revision in &batch.revisions {
             for change in Change::all(&revision.changes) {
                 self.learn(revision.index, change)?;
                 told.changes += 1;
             }
             self.check_balance(revision.index)?;
         }
-        self.next = next.max(piece.through.next());
+        self.next = next.max(batch.through.next());
         Ok(())
     }
 

@@ -28,13 +28,13 @@ fn nothing_is_stale(policy: LeasePolicy) -> Exploration {
 }
 
 #[test]
-fn a_lease_in_the_log_lets_nobody_read_stale() {
+fn a_log_lease_allows_no_stale_read() {
     let seen = nothing_is_stale(LOG);
     assert!(seen.inherited > 100, "{seen:?}");
 }
 
 #[test]
-fn a_lease_that_is_waited_out_lets_nobody_read_stale() {
+fn a_wait_out_lease_allows_no_stale_read() {
     assert_eq!(nothing_is_stale(WAIT_OUT).inherited, 0);
 }
 

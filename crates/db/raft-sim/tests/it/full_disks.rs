@@ -72,7 +72,7 @@ fn a_node_with_a_full_disk_does_not_win_against_one_with_room() {
 }
 
 #[test]
-fn a_node_with_a_full_disk_leads_where_nobody_else_can_until_somebody_can() {
+fn a_node_with_a_full_disk_leads_only_while_no_other_node_can() {
     for seed in 0..SEEDS {
         let mut story = Scenario::new(seed, 3, NetworkOptions::RELIABLE);
         let leader = story.one_leader();
@@ -91,7 +91,7 @@ fn a_node_with_a_full_disk_leads_where_nobody_else_can_until_somebody_can() {
 }
 
 #[test]
-fn when_all_disks_are_full_somebody_leads_so_that_reads_go_on() {
+fn when_all_disks_are_full_a_node_still_leads_and_serves_reads() {
     for seed in 0..SEEDS {
         let mut story = Scenario::new(seed, 3, NetworkOptions::RELIABLE);
         let leader = story.one_leader();

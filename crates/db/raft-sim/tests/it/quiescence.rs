@@ -68,7 +68,7 @@ fn a_dead_leader_is_replaced_unasked_and_as_soon_as_ever() {
 }
 
 #[test]
-fn a_leader_that_starts_again_before_anybody_misses_it_is_replaced() {
+fn a_leader_that_restarts_before_a_follower_misses_it_is_replaced() {
     let (mut story, leader) = quiesced(1, LeasePolicy::Promised);
     let term = story.agreed_term();
     story.restart(leader);
@@ -77,7 +77,7 @@ fn a_leader_that_starts_again_before_anybody_misses_it_is_replaced() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_steps_down() {
+fn a_partitioned_leader_steps_down() {
     let (mut story, leader) = quiesced(1, LeasePolicy::Promised);
     story.disconnect(leader);
     story.run(2 * SECOND);
@@ -85,7 +85,7 @@ fn a_leader_that_is_cut_off_steps_down() {
 }
 
 #[test]
-fn a_follower_that_comes_back_gets_what_it_missed_and_disturbs_nobody() {
+fn a_returning_follower_catches_up_without_disrupting_the_group() {
     let (mut story, leader) = quiesced(1, LeasePolicy::Promised);
     let (term, away) = (story.agreed_term(), story.after(leader, 1));
     story.crash(away);

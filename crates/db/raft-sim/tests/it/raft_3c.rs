@@ -221,7 +221,7 @@ fn test_unreliable_churn_3c() {
 struct Churner {
     prng: Prng,
     proposed: Option<(LogIndex, Bytes)>,
-    patience: u32,
+    polls_left: u32,
     acknowledged: Vec<(LogIndex, Bytes)>,
 }
 
@@ -230,7 +230,7 @@ impl Churner {
         Self {
             prng: Prng::from_seed(seed),
             proposed: None,
-            patience: 0,
+            polls_left: 0,
             acknowledged: Vec::new(),
         }
     }
@@ -243,8 +243,8 @@ impl Churner {
                     self.acknowledged.push((index, bytes));
                     return;
                 }
-                (0, _) if self.patience > 0 => {
-                    self.patience -= 1;
+                (0, _) if self.polls_left > 0 => {
+                    self.polls_left -= 1;
                     self.proposed = Some((index, bytes));
                     return;
                 }
@@ -257,7 +257,7 @@ impl Churner {
         for id in story.nodes() {
             if let Some((index, _)) = story.propose(id, &bytes) {
                 self.proposed = Some((index, bytes.clone()));
-                self.patience = 20;
+                self.polls_left = 20;
             }
         }
     }

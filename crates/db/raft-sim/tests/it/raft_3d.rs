@@ -11,7 +11,7 @@ const LOG_BYTES_MAX: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Victim {
-    Nobody,
+    None,
     Disconnected,
     Crashed,
 }
@@ -52,11 +52,11 @@ fn rounds(seed: u64, network: NetworkOptions, fate: Victim) {
             (sender, victim) = (victim, sender);
         }
         match fate {
-            Victim::Nobody => {}
+            Victim::None => {}
             Victim::Disconnected => story.disconnect(victim),
             Victim::Crashed => story.crash(victim),
         }
-        if fate != Victim::Nobody {
+        if fate != Victim::None {
             one(&mut story, 2);
         }
         let count = SNAPSHOT_INTERVAL / 2 + story.prng.below(SNAPSHOT_INTERVAL);
@@ -64,10 +64,10 @@ fn rounds(seed: u64, network: NetworkOptions, fate: Victim) {
             let bytes = story.draw(8);
             story.propose(sender, &bytes);
         }
-        one(&mut story, if fate == Victim::Nobody { 3 } else { 2 });
+        one(&mut story, if fate == Victim::None { 3 } else { 2 });
         check_log_bytes(&mut story);
         match fate {
-            Victim::Nobody => {}
+            Victim::None => {}
             Victim::Disconnected => story.connect(victim),
             Victim::Crashed => story.start(victim),
         }
@@ -85,7 +85,7 @@ fn rounds(seed: u64, network: NetworkOptions, fate: Victim) {
 
 #[test]
 fn test_snapshot_basic_3d() {
-    rounds(0x3d01, NetworkOptions::RELIABLE, Victim::Nobody);
+    rounds(0x3d01, NetworkOptions::RELIABLE, Victim::None);
 }
 
 #[test]

@@ -36,10 +36,10 @@ fn serves(story: &mut Scenario, id: NodeId) -> bool {
 }
 
 /// Three nodes that all serve reads: the leader, then the holders.
-fn three_holders(dozes: bool) -> (Scenario, [NodeId; 3]) {
+fn three_holders(quiesces: bool) -> (Scenario, [NodeId; 3]) {
     let options = Options {
         lease_policy: LOG,
-        dozes,
+        dozes: quiesces,
         ..Scenario::options(3, NetworkOptions::RELIABLE)
     };
     let mut story = Scenario::with_options(1, &options.with_holders((0..3).map(node_id)));

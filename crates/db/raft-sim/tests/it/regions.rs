@@ -11,7 +11,7 @@ fn policy(name: &str) -> LeasePolicy {
 }
 
 #[test]
-fn reads_at_a_leader_with_a_lease_wait_for_nobody_however_far_the_others_are() {
+fn lease_reads_need_no_round_trip_however_far_the_followers_are() {
     for (leader, round_trip) in PLACES {
         for name in ["wait-out", "promised", "log"] {
             let seen = latencies(policy(name), leader);

@@ -120,7 +120,7 @@ fn leadership_returns_when_its_zone_heals_and_not_before() {
 }
 
 #[test]
-fn a_snapshot_comes_from_the_same_zone_and_from_the_leader_if_nobody_there_can() {
+fn a_snapshot_comes_from_the_same_zone_or_else_from_the_leader() {
     for near_is_there in [true, false] {
         let mut options = options(&["a", "a", "a", "b", "b"], 0);
         options.snapshot_every = Some(5);

@@ -48,18 +48,18 @@ pub(super) fn decode_pull(term: Term, input: &mut Input<'_>) -> Result<PullSnaps
     })
 }
 
-pub(super) fn encode_piece(piece: &SnapshotPiece, buffer: &mut BytesMut) {
-    buffer.reserve(128 + piece.data.len());
-    encode_base(&piece.base, buffer);
-    buffer.put_u64_le(piece.snapshot.0);
-    buffer.put_u64_le(piece.offset);
-    buffer.put_u32_le(piece.crc);
-    buffer.put_u8(piece.done.into());
-    buffer.put_u32_le(length(piece.data.len()));
-    buffer.put_slice(&piece.data);
+pub(super) fn encode_chunk(chunk: &SnapshotPiece, buffer: &mut BytesMut) {
+    buffer.reserve(128 + chunk.data.len());
+    encode_base(&chunk.base, buffer);
+    buffer.put_u64_le(chunk.snapshot.0);
+    buffer.put_u64_le(chunk.offset);
+    buffer.put_u32_le(chunk.crc);
+    buffer.put_u8(chunk.done.into());
+    buffer.put_u32_le(length(chunk.data.len()));
+    buffer.put_slice(&chunk.data);
 }
 
-pub(super) fn decode_piece(
+pub(super) fn decode_chunk(
     term: Term,
     input: &mut Input<'_>,
 ) -> Result<SnapshotPiece, DecodeError> {

@@ -117,8 +117,8 @@ fn lease_samples() -> Vec<Message> {
     let [Message::AppendEntries(append), ..] = append_samples() else {
         panic!("an append")
     };
-    let [Message::InstallSnapshot(piece), ..] = snapshot_samples() else {
-        panic!("a piece")
+    let [Message::InstallSnapshot(chunk), ..] = snapshot_samples() else {
+        panic!("a chunk")
     };
     let lease = LeaseGrant {
         duration: PROMISE,
@@ -152,7 +152,7 @@ fn lease_samples() -> Vec<Message> {
             ..append
         }
         .into(),
-        InstallSnapshot { lease, ..piece }.into(),
+        InstallSnapshot { lease, ..chunk }.into(),
         TimeoutNow {
             term,
             number: 2,
@@ -220,7 +220,7 @@ fn append_samples() -> [Message; 4] {
 }
 
 fn snapshot_samples() -> [Message; 3] {
-    let piece = InstallSnapshot {
+    let chunk = InstallSnapshot {
         term: TERM,
         session: Session(5),
         round: Round(6),
@@ -247,7 +247,7 @@ fn snapshot_samples() -> [Message; 3] {
     };
     let outcome = SnapshotOutcome::Installed { index: LAST.0 };
     [
-        piece.into(),
+        chunk.into(),
         received.into(),
         InstallSnapshotReply {
             outcome,
@@ -286,7 +286,7 @@ fn pull_samples() -> [Message; 4] {
         source: NodeId::new(4),
         floor: LAST.0,
     };
-    let piece = SnapshotPiece {
+    let chunk = SnapshotPiece {
         term: TERM,
         base: LogBase {
             index: LAST.0,
@@ -304,7 +304,7 @@ fn pull_samples() -> [Message; 4] {
         offset: 1_029,
         ..pull
     };
-    [offer.into(), pull.into(), next.into(), piece.into()]
+    [offer.into(), pull.into(), next.into(), chunk.into()]
 }
 
 #[test]

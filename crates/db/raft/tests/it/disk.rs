@@ -47,7 +47,7 @@ fn an_unfit_node_that_has_more_than_the_others_leads_soon_and_names_its_successo
 }
 
 #[test]
-fn where_all_are_unfit_one_leads_and_knows_nobody_better() {
+fn where_all_are_unfit_one_leads_and_knows_no_better_voter() {
     for seed in 0..50 {
         let mut cluster = three(seed, &[1, 2, 3]);
         assert_eq!(cluster.raft(id(1)).better_disk(), None);

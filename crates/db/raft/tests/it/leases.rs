@@ -141,7 +141,7 @@ pub(crate) fn inherited_reads_count_from_when_votes_were_asked_for() {
 }
 
 #[test]
-pub(crate) fn a_planned_hand_over_makes_nobody_wait() {
+pub(crate) fn a_planned_transfer_needs_no_lease_wait() {
     for policy in [LOG, LeasePolicy::WaitOut(LEASE)] {
         let mut cluster = under(policy);
         cluster.advance(6_000 * MS);

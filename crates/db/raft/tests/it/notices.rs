@@ -49,7 +49,7 @@ fn without_entries_it_is_told_after_a_while_and_once() {
 }
 
 #[test]
-fn whoever_reads_at_a_follower_does_not_wait_for_that() {
+fn a_read_at_a_follower_does_not_wait_for_the_commit_notice() {
     let (mut cluster, entry) = with_an_entry();
     cluster.take_events();
     let asked = cluster.input(id(2), |raft, now| raft.read_index(now, ReadToken(7)));

@@ -45,8 +45,8 @@ const TRAPS: &[(&str, fn())] = &[
         traps::trap_07_promises_wait_for_their_own_write,
     ),
     (
-        "trap_09_pre_votes_teach_terms_and_elect_nobody",
-        traps::trap_09_pre_votes_teach_terms_and_elect_nobody,
+        "trap_09_pre_votes_teach_terms_and_elect_no_leader",
+        traps::trap_09_pre_votes_teach_terms_and_elect_no_leader,
     ),
     (
         "trap_09_an_old_leader_is_told_the_newer_term",
@@ -65,12 +65,12 @@ const TRAPS: &[(&str, fn())] = &[
         traps::leases::trap_12_the_lease_counts_from_when_the_round_was_sent,
     ),
     (
-        "trap_13_a_transfer_voids_the_lease_before_it_tells_anybody",
-        traps::leases::trap_13_a_transfer_voids_the_lease_before_it_tells_anybody,
+        "trap_13_a_transfer_voids_the_lease_before_it_sends_a_message",
+        traps::leases::trap_13_a_transfer_voids_the_lease_before_it_sends_a_message,
     ),
     (
-        "trap_13_a_revoked_ticket_elects_nobody",
-        traps::leases::trap_13_a_revoked_ticket_elects_nobody,
+        "trap_13_a_revoked_ticket_elects_no_leader",
+        traps::leases::trap_13_a_revoked_ticket_elects_no_leader,
     ),
     (
         "trap_13_a_request_to_campaign_from_the_past_is_ignored",
@@ -109,12 +109,12 @@ const TRAPS: &[(&str, fn())] = &[
         traps::snapshots::trap_19_an_installed_snapshot_replaces_log_and_members_at_once,
     ),
     (
-        "trap_19_a_damaged_piece_is_dropped",
-        traps::snapshots::trap_19_a_damaged_piece_is_dropped,
+        "trap_19_a_damaged_chunk_is_dropped",
+        traps::snapshots::trap_19_a_damaged_chunk_is_dropped,
     ),
     (
-        "trap_22_a_removed_node_disturbs_nobody",
-        traps::trap_22_a_removed_node_disturbs_nobody,
+        "trap_22_a_removed_node_does_not_disrupt_the_group",
+        traps::trap_22_a_removed_node_does_not_disrupt_the_group,
     ),
     (
         "trap_24_a_restarted_leader_is_a_follower",
@@ -137,8 +137,8 @@ const TRAPS: &[(&str, fn())] = &[
         leases::inherited_reads_count_from_when_votes_were_asked_for,
     ),
     (
-        "a_planned_hand_over_makes_nobody_wait",
-        leases::a_planned_hand_over_makes_nobody_wait,
+        "a_planned_transfer_needs_no_lease_wait",
+        leases::a_planned_transfer_needs_no_lease_wait,
     ),
     (
         "a_lease_is_waited_out_before_anything_is_taken",

@@ -47,7 +47,7 @@ fn pull(offset: u64, floor: u64) -> Message {
     .into()
 }
 
-fn first_piece(index: u64) -> SnapshotPiece {
+fn first_chunk(index: u64) -> SnapshotPiece {
     let base = LogBase {
         index: i(index),
         term: t(2),
@@ -64,7 +64,7 @@ fn first_piece(index: u64) -> SnapshotPiece {
     }
 }
 
-/// From where on a piece is to be read.
+/// From where on a chunk is to be read.
 fn reads(raft: &mut Raft) -> Option<u64> {
     match raft.poll_snapshot()? {
         SnapshotAction::ReadChunk { offset, .. } => Some(offset),
@@ -83,13 +83,13 @@ fn only_the_present_leader_may_name_a_source() {
 fn a_pull_goes_on_behind_what_is_stored_unless_that_has_become_too_old() {
     let mut raft = follower();
     hear(&mut raft, 2, offer(2, 9));
-    hear(&mut raft, 3, first_piece(8));
+    hear(&mut raft, 3, first_chunk(8));
     assert_eq!(
         raft.poll_snapshot(),
         None,
         "the leader's log doesn't follow on it"
     );
-    hear(&mut raft, 3, first_piece(9));
+    hear(&mut raft, 3, first_chunk(9));
     assert!(raft.poll_snapshot().is_some());
     assert_eq!(hear(&mut raft, 2, offer(2, 9)), [], "it is being stored");
     raft.on_snapshot_chunk_stored(after_promises(), SNAPSHOT, 5);
@@ -98,7 +98,7 @@ fn a_pull_goes_on_behind_what_is_stored_unless_that_has_become_too_old() {
 }
 
 #[test]
-fn a_source_reads_one_piece_at_a_time_for_members_to_whom_its_state_is_of_use() {
+fn a_source_reads_one_chunk_at_a_time_for_members_that_can_use_its_state() {
     let mut raft = follower();
     for (from, floor, read) in [(4, 3, None), (3, 4, None), (3, 3, Some(0)), (3, 3, None)] {
         hear(&mut raft, from, pull(0, floor));
@@ -117,7 +117,7 @@ fn a_source_whose_state_is_being_replaced_reads_nothing() {
 }
 
 #[test]
-fn a_source_sends_only_the_piece_that_was_asked_for() {
+fn a_source_sends_only_the_requested_chunk() {
     for (index, offset, is_sent) in [(3, 0, true), (2, 0, false), (3, 5, false)] {
         let mut raft = follower();
         hear(&mut raft, 3, pull(0, 3));
@@ -132,7 +132,7 @@ fn a_source_sends_only_the_piece_that_was_asked_for() {
         raft.on_snapshot_chunk_read(after_promises(), chunk);
         assert_eq!(
             sent(&mut raft).pop(),
-            is_sent.then(|| first_piece(3).into())
+            is_sent.then(|| first_chunk(3).into())
         );
     }
 }

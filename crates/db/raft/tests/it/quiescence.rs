@@ -183,7 +183,7 @@ fn a_leader_wakes_for_news_of_members_and_takes_only_the_others_to_be_there() {
 }
 
 #[test]
-fn a_follower_quiesces_only_for_its_own_leader_and_helps_nobody_against_it() {
+fn a_follower_quiesces_only_for_its_own_leader_and_votes_for_no_rival() {
     let mut cluster = quiesced();
     let heard = cluster.clock(id(2));
     let lapsed = |leader| LivenessEvent::Lapsed {

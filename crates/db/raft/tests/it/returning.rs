@@ -69,7 +69,7 @@ fn votes(raft: &mut Raft, last_term: u64, last_index: u64) -> (bool, bool) {
 }
 
 #[test]
-fn it_votes_for_nobody_who_lacks_what_it_once_had() {
+fn it_votes_for_no_candidate_that_lacks_what_it_once_had() {
     for (last_term, last_index, is_fit) in
         [(3, 9, false), (2, 20, false), (3, 10, true), (4, 1, true)]
     {

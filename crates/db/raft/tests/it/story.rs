@@ -495,14 +495,14 @@ fn say(message: &Message) -> String {
         }
         Message::AppendEntries(append) => say_append(append),
         Message::AppendEntriesReply(reply) => say_append_reply(reply),
-        Message::InstallSnapshot(piece) => format!(
+        Message::InstallSnapshot(chunk) => format!(
             "InstallSnapshot {} at {}:{}, {} bytes from {}{}",
-            piece.term,
-            piece.base.index,
-            piece.base.term,
-            piece.data.len(),
-            piece.offset,
-            if piece.done { ", the last" } else { "" }
+            chunk.term,
+            chunk.base.index,
+            chunk.base.term,
+            chunk.data.len(),
+            chunk.offset,
+            if chunk.done { ", the last" } else { "" }
         ),
         Message::InstallSnapshotReply(reply) => match reply.outcome {
             SnapshotOutcome::Received { offset } => {
@@ -526,14 +526,14 @@ fn say(message: &Message) -> String {
             "PullSnapshot {} from {}, {} or later",
             question.term, question.offset, question.floor
         ),
-        Message::SnapshotPiece(piece) => format!(
+        Message::SnapshotPiece(chunk) => format!(
             "SnapshotPiece {} at {}:{}, {} bytes from {}{}",
-            piece.term,
-            piece.base.index,
-            piece.base.term,
-            piece.data.len(),
-            piece.offset,
-            if piece.done { ", the last" } else { "" }
+            chunk.term,
+            chunk.base.index,
+            chunk.base.term,
+            chunk.data.len(),
+            chunk.offset,
+            if chunk.done { ", the last" } else { "" }
         ),
     }
 }

@@ -395,7 +395,7 @@ pub(crate) fn trap_07_promises_wait_for_their_own_write() {
 }
 
 #[test]
-pub(crate) fn trap_09_pre_votes_teach_terms_and_elect_nobody() {
+pub(crate) fn trap_09_pre_votes_teach_terms_and_elect_no_leader() {
     // (a) A refusal says which term it is.
     let mut raft = node(
         &[1, 3],
@@ -620,7 +620,7 @@ pub(crate) fn piece(
 }
 
 #[test]
-pub(crate) fn trap_22_a_removed_node_disturbs_nobody() {
+pub(crate) fn trap_22_a_removed_node_does_not_disrupt_the_group() {
     let mut cluster = three();
     cluster.elect(id(1));
     let change = MembershipChange::Remove(id(3));

@@ -88,9 +88,9 @@ impl Coordinator for Two {
         3
     }
 
-    async fn wait(&self, patience: &mut u8) -> bool {
-        *patience -= 1;
-        *patience > 0
+    async fn wait(&self, attempts: &mut u8) -> bool {
+        *attempts -= 1;
+        *attempts > 0
     }
 
     fn unique(&self) -> [u8; 16] {

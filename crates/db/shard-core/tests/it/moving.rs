@@ -12,7 +12,7 @@ fn two() -> Configuration {
 }
 
 #[test]
-fn slots_are_handed_over_in_pieces_until_all_are_where_they_should_be() {
+fn slots_migrate_in_batches_until_all_are_at_their_target() {
     let mut configuration = two();
     let mut count = 0;
     while let Some((begun, handover)) = configuration.begin_handover(group(1), 1_000) {

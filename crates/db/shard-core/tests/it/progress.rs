@@ -81,9 +81,9 @@ fn the_rate_is_that_of_the_last_seconds() {
     // Then the other group doesn't answer.
     assert!((49_000..=51_000).contains(&rate(&journey, 35_000)));
     let (again, next) = begun.begin_handover(group(1), 10).unwrap();
-    let mut anew = journey.clone();
-    anew.begin(at(35_000), before, &again, &next, DATA_BYTES);
-    assert_eq!(rate(&anew, 36_000), 0, "nothing went for it yet");
+    let mut restarted = journey.clone();
+    restarted.begin(at(35_000), before, &again, &next, DATA_BYTES);
+    assert_eq!(rate(&restarted, 36_000), 0, "nothing went for it yet");
     let stalled = journey.progress(at(90_000), begun.number, 0);
     assert!(stalled.rate < 1_000, "{stalled:?}");
 }

@@ -82,7 +82,7 @@ fn test_miss_change_5b() {
 
 /// A leader that hears of no configuration, and can't change any, serves what it has.
 #[test]
-fn a_leader_that_is_cut_off_from_the_configurations_serves_on() {
+fn a_leader_partitioned_from_the_controller_keeps_serving() {
     tell(SEEDS, FOUR, |story| {
         let keys = keys(60);
         found(story, [2])?;

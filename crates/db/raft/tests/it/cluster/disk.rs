@@ -23,7 +23,7 @@ pub(crate) struct Disk {
     pub(crate) installed: Option<LogBase>,
     /// Snapshots that were taken here, to go on sending them.
     pub(crate) taken: BTreeMap<SnapshotId, (LogIndex, Bytes)>,
-    /// Pieces received.
+    /// Chunks received.
     pub(crate) received: BTreeMap<SnapshotId, Vec<u8>>,
 }
 
@@ -172,7 +172,7 @@ pub(super) fn install(
     let bytes = disk
         .received
         .remove(&snapshot)
-        .expect("all pieces were stored");
+        .expect("all chunks were stored");
     let text = String::from_utf8(bytes).unwrap();
     *state = text.lines().map(str::to_owned).collect();
     disk.state.clone_from(state);

@@ -76,7 +76,7 @@ pub(crate) fn trap_12_the_lease_counts_from_when_the_round_was_sent() {
 }
 
 #[test]
-pub(crate) fn trap_13_a_transfer_voids_the_lease_before_it_tells_anybody() {
+pub(crate) fn trap_13_a_transfer_voids_the_lease_before_it_sends_a_message() {
     let mut cluster = three();
     cluster.elect(id(1));
     cluster.advance(300 * MS);
@@ -99,7 +99,7 @@ pub(crate) fn trap_13_a_transfer_voids_the_lease_before_it_tells_anybody() {
 }
 
 #[test]
-pub(crate) fn trap_13_a_revoked_ticket_elects_nobody() {
+pub(crate) fn trap_13_a_revoked_ticket_elects_no_leader() {
     let mut raft = node(
         &[1],
         HardState {

@@ -79,7 +79,7 @@ pub(crate) fn trap_19_an_installed_snapshot_replaces_log_and_members_at_once() {
 }
 
 #[test]
-pub(crate) fn trap_19_a_damaged_piece_is_dropped() {
+pub(crate) fn trap_19_a_damaged_chunk_is_dropped() {
     let mut raft = node(
         &[1],
         HardState {
