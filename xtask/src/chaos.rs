@@ -1,8 +1,8 @@
-//! `cargo xtask chaos`: a cluster of real processes, clients at every frontend, and everything breaks.
+//! `cargo xtask chaos`: fault injection into a cluster of real processes, with clients at every
+//! frontend.
 //!
-//! The run itself is a test of the `kontiki` package, which the suite runs for some seconds. Here it has
-//! minutes, and namespaces of its own, where each node has a network that can be cut, a disk that can be full
-//! and a clock that can be wrong.
+//! The run itself is a test of the `kontiki` package, which the suite runs for some seconds. Here
+//! it runs for minutes, in namespaces that give each node its own network, disk and clock.
 
 use std::fs;
 use std::path::Path;

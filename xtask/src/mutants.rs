@@ -1,11 +1,10 @@
-//! `cargo xtask mutants CORE`: small changes to a core, one at a time, that its tests must notice.
+//! `cargo xtask mutants CORE`: mutation testing of a core.
 //!
-//! cargo-mutants makes the changes in a copy of the repository, builds, and runs the core's own
-//! tests. What they miss is tried again with the core's simulator, where it has one: that takes
-//! longer, and few changes get so far.
+//! cargo-mutants mutates a copy of the repository, builds it, and runs the core's own tests. The
+//! few survivors are tried again with the core's simulator, if it has one, which takes longer.
 //!
-//! A change that changes nothing can't be caught. `mutants.toml` beside the core's `Cargo.toml`
-//! lists those that were looked at, with the reason.
+//! An equivalent mutant cannot be caught. `mutants.toml` beside the core's `Cargo.toml` lists those
+//! that were examined, with the reason.
 
 use std::collections::BTreeSet;
 use std::fs;

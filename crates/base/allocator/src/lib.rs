@@ -1,4 +1,4 @@
-//! The binary's allocator: many small values come and go on several threads.
+//! The binary's allocator, chosen for many small allocations on several threads.
 //!
 //! In a crate of its own, because every allocation passes through the code made here, and the binary's own code is
 //! compiled without optimisation.

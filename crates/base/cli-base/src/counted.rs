@@ -1,4 +1,4 @@
-//! Numbers of things, as people say them.
+//! Counts with singular or plural nouns.
 
 use indicatif::HumanCount;
 

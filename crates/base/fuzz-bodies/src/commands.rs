@@ -1,4 +1,4 @@
-//! Commands, batches of them, replies, and what commands do.
+//! Fuzz targets for commands, batches, replies and their execution.
 
 use bytes::{Bytes, BytesMut};
 use kv_core::collections::{Call, Op};

@@ -1,12 +1,11 @@
-//! What the fuzz targets do with their bytes.
+//! The bodies of the fuzz targets.
 //!
-//! Every place where bytes from outside come in has a [`Target`] here: a function that takes any
-//! bytes and panics when a promise is broken, and samples of good input to start from. `fuzz/`
-//! hands the functions to cargo-fuzz, which needs a nightly toolchain; the tests of this crate run
-//! the same functions under a seeded generator of mutations ([`Mutator`]), which needs nothing.
+//! Every parser of untrusted input has a [`Target`] here: a function that takes any bytes and
+//! panics if an invariant is violated, and valid samples to start from. `fuzz/` passes the
+//! functions to cargo-fuzz, which needs a nightly toolchain. This crate's tests run them on stable,
+//! with a seeded [`Mutator`].
 //!
-//! A finding becomes a test of the crate that it was found in. How to reproduce one is in
-//! `docs/internals/fuzzing.md`.
+//! A finding becomes a regression test of the affected crate: see `docs/internals/fuzzing.md`.
 
 mod commands;
 mod dumps;

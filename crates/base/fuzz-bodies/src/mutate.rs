@@ -1,4 +1,4 @@
-//! A small mutation engine with a seed: what a fuzzer does, without its feedback.
+//! A small seeded mutator: fuzzing without coverage feedback.
 
 use stdx::Prng;
 

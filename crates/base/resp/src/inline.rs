@@ -1,4 +1,4 @@
-//! Requests that a person types into a terminal: words in a line, with quotes.
+//! Inline requests, as typed into a terminal: a line of words, with quotes.
 
 /// A word lacks its closing quote, or something follows the quote without a space.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

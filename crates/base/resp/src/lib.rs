@@ -15,21 +15,21 @@
 //! }
 //! ```
 //!
-//! # What it promises
+//! # Guarantees
 //!
 //! * Arguments are slices of the input: a request is decoded without copying or allocating,
 //!   except for inline requests, whose quotes must be resolved.
 //! * Decoding is incremental: a request that arrives in a thousand pieces is scanned once,
 //!   not a thousand times.
-//! * Everything that a peer can make large has a limit in [`Limits`]. Who sends a larger request gets
-//!   an answer and can go on: the bytes are passed over as they arrive, see [`Decoder::refused`].
+//! * Everything that a peer can make large has a limit in [`Limits`]. A larger request gets an
+//!   error, and the connection continues: its bytes are skipped as they arrive, see
+//!   [`Decoder::refused`].
 //! * No byte sequence makes it panic. Errors are what Redis answers to the same bytes,
 //!   word for word; after one, the connection can only be closed.
 //!
 //! # It is not
 //!
-//! * a client: [`ValueDecoder`] reads replies for tests and benches, and knows nothing of
-//!   pipelines or reconnects;
+//! * a client: [`ValueDecoder`] only decodes replies, and knows nothing of pipelines or reconnects;
 //! * a table of commands: it doesn't know what `GET` is.
 
 pub mod fuzz;

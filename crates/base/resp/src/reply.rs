@@ -1,4 +1,4 @@
-//! The server's side of output: replies into one buffer.
+//! Encodes replies into one output buffer.
 
 use bytes::BytesMut;
 

@@ -1,4 +1,4 @@
-//! The server's side of input: requests out of a stream of bytes.
+//! Decodes requests incrementally from a byte stream.
 
 use core::fmt;
 use core::ops::Index;

@@ -1,4 +1,4 @@
-//! The client's side: requests out, replies in. For tests and benches.
+//! The client's side: encodes requests and decodes replies.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use thiserror::Error;

@@ -1,4 +1,4 @@
-//! How fast the log is here: durable batches, bytes, recovery, reading.
+//! Benchmarks the log: durable batches, throughput, recovery and reads.
 //!
 //! `cargo run --release -p wal --example wal_bench [directory]`; the directory defaults to a
 //! temporary one and must be on the disk that is to be measured. Writes about 2.5 GB.
@@ -162,7 +162,7 @@ fn recovery(dir: &Path, count: u64, bytes: usize) -> Result<(), Box<dyn Error>> 
     Ok(())
 }
 
-/// Processor time of this process, where the operating system tells: in hundredths of a second.
+/// CPU time of this process, if the operating system reports it, to a hundredth of a second.
 fn busy_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);

@@ -1,4 +1,4 @@
-//! Conversions that lose something on purpose, in one place.
+//! Deliberately lossy numeric conversions, in one place.
 
 /// A relative margin for the rounding of a few `f32` operations.
 pub(crate) const ENOUGH: f32 = 1.0 / 1_048_576.0;

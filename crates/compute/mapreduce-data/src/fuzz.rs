@@ -1,5 +1,4 @@
-//! Bodies of fuzz targets. Public so that a fuzzer's crate outside the workspace and the tests
-//! within it run the same code; no part of the interface.
+//! Bodies of fuzz targets. Public only so that `fuzz/` can run them; not part of the API.
 
 use std::io::{Cursor as Bytes, Read as _, Write as _};
 

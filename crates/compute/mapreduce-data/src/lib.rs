@@ -9,7 +9,7 @@
 //! that speaks Hadoop Streaming's protocol, or Rust code in a [`Registry`]. All three become a
 //! [`Job`], and from there on the engine can't tell them apart.
 //!
-//! # What is promised
+//! # Guarantees
 //!
 //! * Within a partition, keys come in increasing order of their bytes.
 //! * The values of one key come in the order of map tasks, and within a map task in the order in

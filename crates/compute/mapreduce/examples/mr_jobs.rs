@@ -70,7 +70,7 @@ impl Lab {
             write(&PathBuf::from(dir).join(name))?;
         }
         if self.take(&format!("{stage}-exit")) {
-            // As a crash does: nobody is told.
+            // Like a crash: nothing is reported.
             std::process::abort();
         }
         if self.take(&format!("{stage}-panic")) {

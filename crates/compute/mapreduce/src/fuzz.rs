@@ -1,5 +1,5 @@
-//! The body of a fuzz target: what workers, clients and the store may hand to a coordinator.
-//! Public so that the fuzzer's crate can run it; no part of the interface.
+//! The fuzz target for a coordinator's inputs from workers, clients and the store. Public only so
+//! that `fuzz/` can run it; not part of the API.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;

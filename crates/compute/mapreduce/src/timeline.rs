@@ -1,4 +1,4 @@
-//! The picture of a job: a row for each worker's slot, a bar for each attempt.
+//! A job's timeline: a row for each worker slot, a bar for each attempt.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! `kontiki backup`: everything that a cluster holds at one revision, in one file.
 //!
-//! A node sends its snapshot; here it is checked, compressed and written. Nothing appears under the
-//! backup's name before all of it is there and synced.
+//! A node streams its snapshot, which is verified, compressed and written here. The backup gets its
+//! name only once it is complete and synced.
 
 mod look;
 mod place;

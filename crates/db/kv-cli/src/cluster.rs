@@ -1,4 +1,4 @@
-//! `kontiki cluster`: what the members have agreed on as a whole.
+//! `kontiki cluster`: the replicated settings of the whole cluster.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `--fence NAME:TOKEN`: writes that count only while a lock is held.
+//! `--fence NAME:TOKEN`: writes with a fencing token.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! `kontiki recover`: a cluster of what is left when the majority is lost for good.
+//! `kontiki recover`: builds a new cluster from the surviving directories after a permanent loss of
+//! quorum.
 
 use std::fs;
 use std::io::{self, Write as _};

@@ -1,4 +1,4 @@
-//! `kontiki txn`: compare, then do one thing or the other, at one moment.
+//! `kontiki txn`: an atomic transaction with comparisons, a success branch and a failure branch.
 
 mod script;
 

@@ -1,9 +1,9 @@
 //! `kontiki up`: a cluster of processes on this machine.
 //!
-//! The parent only watches. Each node is a child that runs `kontiki serve`; it learns that it
-//! should stop when its standard input closes, which also happens when the parent is killed,
-//! so no orphan keeps a port. Children tell on standard output when they listen and when
-//! they serve: nothing here waits by the clock.
+//! The parent only supervises. Each node is a child that runs `kontiki serve` and stops when its
+//! standard input closes. That also happens when the parent is killed, so no orphan keeps a port.
+//! Children report on standard output when they listen and when they are ready, so nothing here
+//! polls.
 
 use std::process::ExitCode;
 use std::time::Duration;

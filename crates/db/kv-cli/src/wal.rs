@@ -1,4 +1,4 @@
-//! `kontiki wal`: a node's log on disk, for a person to read.
+//! `kontiki wal`: dumps and checks a node's write-ahead log.
 
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};

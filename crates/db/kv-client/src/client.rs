@@ -1,10 +1,9 @@
 //! The gRPC client, for the command line, tests and Rust programs.
 //!
-//! It is given the addresses of some nodes, finds the leader, and remembers it; any node would
-//! do, but the leader answers without forwarding. It tries again what is safe to try again: reads
-//! always, and writes too, as each has a name under which the cluster executes it only once. Batches
-//! and changes of members have none: they are tried again only if they were certainly not executed.
-//! What became of a write is never guessed: see [`Outcome`].
+//! Given the addresses of some nodes, it finds the leader and remembers it, to avoid forwarding. It
+//! retries reads, and also single writes, because each has an idempotency key. Batches and
+//! membership changes have none, and are retried only if they were certainly not executed. An
+//! unknown outcome is reported as such: see [`Outcome`].
 
 mod backup;
 mod channels;

@@ -1,4 +1,4 @@
-//! Cutting what arrives into lines.
+//! Splits the input into lines.
 
 use bytes::{Bytes, BytesMut};
 use memchr::memchr;

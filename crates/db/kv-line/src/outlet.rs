@@ -1,4 +1,4 @@
-//! The way of answers to a client.
+//! Sends replies to a client.
 //!
 //! Replies that the client does not read at once wait in a [`Queue`], and are sent whenever the
 //! connection waits for something else. When the queue is full the connection applies backpressure,

@@ -1,4 +1,4 @@
-//! Answers that wait for their client.
+//! The bounded queue of a client's unsent replies.
 
 use std::collections::VecDeque;
 

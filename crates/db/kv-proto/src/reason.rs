@@ -1,7 +1,8 @@
-//! Why a call failed, for programs: `google.rpc.ErrorInfo` in the status's details.
+//! Machine-readable error reasons: `google.rpc.ErrorInfo` in the status's details.
 //!
-//! Codes are coarse. Layers that try again by themselves take `ABORTED` for "nothing happened", and here
-//! it may have; the reason tells them. The messages are Google's, as far as they are needed.
+//! gRPC codes are too coarse. Retry layers take `ABORTED` to mean "not executed", but here the
+//! write may have been; the reason distinguishes the cases. The messages are the subset of Google's
+//! that is needed.
 
 use prost::Message;
 use tonic::{Code, Status};

@@ -23,8 +23,8 @@
 //!   earlier attempt: read the key and compare. Let the value name its writer (an attempt's
 //!   number, a random token), and the comparison is certain.
 //! * [`Store::update`] reads, changes and writes, and retries after a concurrent write.
-//! * `transact`: run it with [`Store::transact_once`] from the beginning, under a name that tells it from
-//!   all others.
+//! * `transact`: use [`Store::transact_once`] from the first attempt, with a unique idempotency
+//!   key.
 //! * Never take a read of the old value as proof that the write was not executed: it may still be
 //!   in flight. Only a retry settles it.
 //!

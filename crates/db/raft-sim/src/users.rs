@@ -1,10 +1,11 @@
-//! Users of the database, each judged by what it is told.
+//! Database workloads, each checked against the replies that it gets.
 //!
-//! * A *session* moves amounts between two keys and counts its transactions. It repeats each until it is
-//!   answered, and each must take effect once and whole.
-//! * A *holder* takes a lock, reads a count, thinks, and writes one more under its token. If two of them
-//!   ever get in each other's way, a count is written twice.
-//! * A *watch* must be told every change of every key, once and in order, or that some are gone.
+//! * A *session* moves amounts between two keys and counts its transactions. It retries each until
+//!   it is answered, and each must take effect exactly once, atomically.
+//! * A *holder* takes a lock, reads a counter, pauses, and writes the increment with its fencing
+//!   token. If mutual exclusion fails, a value is written twice.
+//! * A *watch* must receive every change of every key, once and in order, or a notice that some
+//!   were compacted.
 
 mod holder;
 mod session;

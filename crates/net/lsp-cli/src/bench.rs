@@ -1,4 +1,4 @@
-//! `kontiki lsp bench`: how fast, how late.
+//! `kontiki lsp bench`: throughput and round-trip time.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;

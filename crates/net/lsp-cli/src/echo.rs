@@ -1,4 +1,4 @@
-//! `kontiki lsp echo`: the other end for every first try.
+//! `kontiki lsp echo`: an echo server.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

@@ -1,7 +1,7 @@
-//! How the commands end: by themselves, or because the user pressed Ctrl-C.
+//! How the commands end: normally, or on Ctrl-C.
 //!
-//! Either way what was written is delivered before the process ends, and if it isn't, the
-//! last line and the exit code say so. Who presses Ctrl-C again doesn't want to wait.
+//! In both cases, written data is delivered before the process exits; if it is not, the last line
+//! and the exit code say so. A second Ctrl-C exits at once.
 
 use std::fmt;
 use std::future::Future;

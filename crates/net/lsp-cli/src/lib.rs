@@ -1,5 +1,4 @@
-//! `kontiki lsp`: messages over UDP from the command line, and what one needs to see why
-//! they don't arrive.
+//! `kontiki lsp`: sends and receives messages over UDP, and diagnoses the path.
 #![expect(clippy::print_stderr, reason = "the command line owns the terminal")]
 
 mod bench;

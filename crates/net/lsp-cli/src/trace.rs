@@ -1,8 +1,7 @@
-//! `kontiki lsp trace`: a relay that prints what passes.
+//! `kontiki lsp trace`: a relay that prints each packet.
 //!
-//! It stands between clients and a server, knows no secrets and keeps no connection: each
-//! client's address gets a socket of its own towards the server, so that the server tells
-//! clients apart as if they came directly.
+//! It has no keys and no connection state. Each client address gets its own socket towards the
+//! server, so the server can still tell the clients apart.
 
 use std::collections::HashMap;
 use std::io::{self, Write as _};

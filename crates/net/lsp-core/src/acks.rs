@@ -1,10 +1,10 @@
-//! Acknowledgements that wait to be sent.
+//! Pending acknowledgements.
 //!
-//! The specification answers each Data message with an Ack, duplicates included, since
-//! a duplicate means that the first Ack may be lost. Coalesced, one `CAck` stands for several
-//! that are in order; it also repeats what earlier lost ones said. It is never held back
-//! to wait for more: everything that arrived before the next `poll_transmit` shares it. A
-//! single message has its plain Ack: some ends of the course take a `CAck` badly.
+//! The specification answers each Data message with an Ack, duplicates included, since a duplicate
+//! means that the first Ack may be lost. With coalescing, one cumulative `CAck` covers several
+//! in-order messages, and also repairs lost earlier ones. It is never delayed: everything that
+//! arrived before the next `poll_transmit` shares it. A single message gets a plain Ack, because
+//! some course implementations mishandle `CAck`.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,13 +1,11 @@
-//! How much may be sent to an address that hasn't proved that it receives.
+//! The anti-amplification limit for an address that is not validated yet.
 //!
-//! An attacker can send a Connect with a forged source address. Without a limit, one
-//! small datagram would buy a victim epochs of our retransmissions. So until the address
-//! answers with something that it can only know from what we sent there, it gets at most
-//! a multiple of the bytes that came from it (RFC 9000, section 8.1).
+//! An attacker can send a Connect with a forged source address, and one small datagram would then
+//! send a victim epochs of retransmissions. So until the address echoes something that we sent
+//! there, it gets at most a multiple of the bytes received from it (RFC 9000, section 8.1).
 //!
-//! In version 1 the proof is weak: connection ids are counted from 1, so a forger may
-//! guess the one to name. It stops the accident and the lazy; version 2's cookie is to
-//! stop the rest.
+//! Validation is weak in version 1: connection ids count from 1, so a forger can guess one. Version
+//! 2 uses a cookie.
 
 /// The budget towards one address.
 #[derive(Clone, Copy, Debug)]

@@ -1,18 +1,15 @@
-//! A model of the path: how much it carries, and how far the other end is.
+//! Congestion control: a model of the path's bandwidth and minimum round trip.
 //!
-//! Loss is a bad measure of congestion on a radio link: at 10 % random loss, a sender
-//! that halves its rate at every loss stands still. This one does as BBR does (Cardwell
-//! and others, 2016): it measures the rate at which messages are *acknowledged* and the
-//! shortest round trip, and keeps about their product in flight. It begins by doubling
-//! until the rate stops growing (`Startup`), lets the queue that this made run dry
-//! (`Drain`), then cruises, trying a little more and a little less in turns
-//! (`Cruise`), and now and then sends almost nothing for a moment to see the shortest
-//! round trip again (`Probe`).
+//! Loss is a poor congestion signal on a radio link: at 10 % random loss, a sender that halves its
+//! rate at every loss stalls. This one follows BBR (Cardwell et al., 2016): it measures the
+//! *delivery* rate and the minimum round trip, and keeps about their product in flight. It doubles
+//! its rate until delivery stops growing (`Startup`), drains the resulting queue (`Drain`), then
+//! cycles its gain around 1 (`Cruise`), and periodically sends almost nothing to measure the
+//! minimum round trip again (`Probe`).
 //!
-//! It is version 1 of the algorithm without its refinements: in version 1 of LSP, the window
-//! caps what it can do wrong. Within that cap it stays fair enough, since it never holds more than
-//! two products of rate and round trip. Arithmetic is in bytes and nanoseconds, integers
-//! only, so that every machine computes the same.
+//! It is BBR version 1 without its refinements. In version 1 of LSP the window caps its errors, and
+//! it is reasonably fair, since it never has more than two bandwidth-delay products in flight.
+//! Arithmetic is in integer bytes and nanoseconds, so every machine computes the same.
 
 use core::time::Duration;
 

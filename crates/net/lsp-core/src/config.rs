@@ -1,8 +1,8 @@
 //! The original's five parameters, and ours.
 //!
-//! The default is the specification to the letter: its timing, one Ack a message, every
-//! retransmission on an epoch. [`Config::adaptive`] turns on what a peer can't see except
-//! as speed. Limits hold in both.
+//! The default follows the specification exactly: its timing, one Ack per message, and
+//! retransmissions only at epochs. [`Config::adaptive`] enables optimizations that a peer sees only
+//! as speed. The limits apply to both.
 
 use core::time::Duration;
 use std::sync::Arc;

@@ -1,9 +1,7 @@
 //! One connection, seen from one side.
 //!
-//! The files beside this one hold its concerns: what arrives
-//! ([`arriving`]), what leaves ([`leaving`]) and what the
-//! application asks for ([`serving`]). This one holds the state and the
-//! clock.
+//! This file has the state and the timers. The submodules handle incoming messages ([`arriving`]),
+//! outgoing ones ([`leaving`]) and the application's calls ([`serving`]).
 
 mod arriving;
 mod leaving;

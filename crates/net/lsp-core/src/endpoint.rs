@@ -1,15 +1,13 @@
 //! Many connections behind one socket.
 //!
-//! An endpoint routes each datagram to its connection, makes connections out of Connects,
-//! keeps every connection's timer in one queue, and lets connections that have something to
-//! send take turns. It is also where the bounds are that no single connection can keep: how
-//! many there are, how many from one address, how many that never answered, and how much all
-//! of them hold together.
+//! An endpoint routes each datagram to its connection, accepts Connects, keeps all timers in one
+//! queue, and serves the connections that have something to send round-robin. It also enforces the
+//! limits that span connections: their number in total, per address and unvalidated, and their
+//! combined memory.
 //!
-//! Version 1 identifies a connection by the peer's address and port; the id in the message
-//! must match too, or the message is a stray. Version 2 goes by a random id in each packet,
-//! which is what lets a peer move to another address; its routing is in [`binary`], and what
-//! both versions have in common is in [`link`].
+//! Version 1 identifies a connection by the peer's address and port, and the id in the message must
+//! match too. Version 2 uses a random id in each packet, which allows connection migration. Its
+//! routing is in [`binary`], and the code common to both versions in [`link`].
 
 mod binary;
 mod dialect;

@@ -6,9 +6,8 @@
 //! is lost after at least `limit` epochs of silence, and at most `limit + 1`: the epoch in
 //! which it was last heard doesn't count, because part of it wasn't silent.
 //!
-//! A watchman who overslept makes one round, not all that he missed: after a pause of our
-//! own process its socket is full of what the peer said meanwhile, and the peer must not
-//! be lost for it.
+//! Missed epochs count as one. After a pause of our own process, the socket holds what the peer
+//! sent meanwhile, and the peer must not be declared lost for that.
 
 use core::time::Duration;
 

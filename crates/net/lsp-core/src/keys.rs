@@ -1,5 +1,4 @@
-//! Secrets of version 2: what identifies a server, what both ends may share, and where
-//! randomness comes from.
+//! The secrets of version 2: the server's key, the pre-shared key, and the random seed.
 //!
 //! None of them is ever printed: `Debug` shows a public key and hides the rest. None is
 //! derived from a clock or drawn in here: the program that owns the socket passes them in.

@@ -1,11 +1,10 @@
 //! The Live Sequence Protocol, versions 1 and 2, as a state machine.
 //!
-//! LSP carries messages between clients and a server over UDP: in order, exactly once,
-//! up to about a thousand bytes each, with a sign of life every epoch, so that both
-//! sides know within a stated time that the other is gone. It was set as coursework at
-//! Carnegie Mellon (15-440, 2018-2024); this crate speaks it so that an end written
-//! for that course can't tell the difference, and does the rest better where the other
-//! end can't see it.
+//! LSP carries messages between clients and a server over UDP: in order, exactly once, up to about
+//! a thousand bytes each, with a heartbeat every epoch, so that both sides know within a stated
+//! time that the other is gone. It was set as coursework at Carnegie Mellon (15-440, 2018-2024);
+//! this crate interoperates with implementations written for that course, and adds only
+//! optimizations that they cannot observe.
 //!
 //! # How it works
 //!
@@ -22,14 +21,14 @@
 //!     | <--- Ack(1, 0) ------------------------ |
 //! ```
 //!
-//! There is no message that closes a connection: an end that is done falls silent, and
-//! the other takes it for lost a few epochs later. The numbered clauses are in
-//! `docs/spec/lsp.md`; code and tests cite them.
+//! There is no message that closes a connection: a peer that is done falls silent, and the other
+//! declares it lost a few epochs later. The numbered clauses are in `docs/spec/lsp.md`; code and
+//! tests cite them.
 //!
-//! # What drives it
+//! # Driving it
 //!
-//! The crate has no socket, no clock, no thread and no randomness. An [`Endpoint`] takes
-//! datagrams and the time, and gives datagrams, events and the time of its next wish:
+//! The crate has no socket, no clock, no thread and no randomness. An [`Endpoint`] takes datagrams
+//! and the time, and gives datagrams, events and its next timeout:
 //!
 //! ```
 //! use bytes::Bytes;
@@ -68,14 +67,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What is better than the original, and invisible to it
+//! # Compatible improvements
 //!
 //! With [`Config::adaptive`] losses are found by round trips instead of two-second epochs
-//! (`recovery`), sending is paced by a model of the path (`bandwidth`), and one
-//! cumulative acknowledgement stands for many. In every configuration, what an
-//! application doesn't read slows the sender instead of growing our memory
-//! (`receive_window`), attackers can't use us to flood others (`allowance`), and every
-//! queue has a bound. The default timing is the specification's.
+//! (`recovery`), sending is paced by a model of the path (`bandwidth`), and one cumulative
+//! acknowledgement stands for many. In every configuration, a slow reader causes backpressure
+//! (`receive_window`), amplification attacks are limited (`allowance`), and every queue has a
+//! bound. The default timing is the specification's.
 //!
 //! # Trade-offs
 //!
@@ -88,11 +86,11 @@
 //!
 //! # Version 2
 //!
-//! [`Config::protocol`] turns on version 2, which a client offers within its Connect and
-//! which servers of version 1 ignore: encrypted and authenticated, with random connection
-//! ids that let a client change its address, messages of any length, an explicit close,
-//! and a pace that holds under loss. Its clauses are in `docs/spec/lsp2.md`. The endpoint
-//! has the same methods; it only needs a [`Seed`], from the operating system's randomness:
+//! [`Config::protocol`] turns on version 2, which a client offers within its Connect and which
+//! servers of version 1 ignore: encrypted and authenticated, with random connection ids that let a
+//! client change its address, messages longer than a datagram, an explicit close, and congestion
+//! control that tolerates random loss. Its clauses are in `docs/spec/lsp2.md`. The endpoint has the
+//! same methods; it only needs a [`Seed`], from the operating system's randomness:
 //!
 //! ```
 //! use lsp_core::{Config, Endpoint, Keys, Protocol, SecretKey, Seed};

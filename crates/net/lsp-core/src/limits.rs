@@ -1,4 +1,4 @@
-//! Every bound of the protocol that isn't a matter of configuration.
+//! The protocol's fixed limits.
 //!
 //! Whatever a peer can make us hold is bounded by a product of these and of the
 //! fields of [`Config`](crate::Config): datagrams by [`DATAGRAM_BYTES_MAX`], messages of

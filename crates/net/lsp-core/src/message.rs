@@ -1,4 +1,4 @@
-//! The four kinds of message, as both sides think of them.
+//! The four kinds of message.
 //!
 //! A [`Message`] is always well formed: size and checksum exist on the wire only
 //! (module [`wire`](crate::wire)), where writing computes them and reading verifies

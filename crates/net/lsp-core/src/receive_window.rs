@@ -1,14 +1,13 @@
-//! What arrived from the peer and the application hasn't read.
+//! The receive window: messages that the application has not read yet.
 //!
-//! Messages become readable in order and once. One that arrives early waits for those
-//! before it, up to a horizon; one beyond the horizon is as good as lost.
+//! Messages become readable in order, once each. One that arrives out of order is buffered, up to a
+//! bound; one beyond the bound is dropped.
 //!
-//! Version 1 has no way to say "slow down". But the peer may send only so far past its
-//! oldest unacknowledged message: so the brake is to *withhold one Ack*. When the
-//! application doesn't read and the queue is full, the next message in order is kept but
-//! not acknowledged, and the peer can go a window past it and no further. As soon as half
-//! of the queue is read, the Ack goes out. Meanwhile the peer sends that one message again
-//! now and then, which costs little, and heartbeats keep the connection alive.
+//! Version 1 has no flow control messages. But the peer may send only one window past its oldest
+//! unacknowledged message, so backpressure works by *withholding one Ack*. When the queue is full,
+//! the next message in order is kept but not acknowledged. The Ack is sent once half of the queue
+//! is read. Meanwhile the peer retransmits that one message now and then, and heartbeats keep the
+//! connection alive.
 
 use std::collections::{BTreeMap, VecDeque};
 

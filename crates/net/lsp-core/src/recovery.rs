@@ -1,18 +1,16 @@
-//! Finding losses by round trips instead of epochs.
+//! Loss detection by round trips instead of epochs.
 //!
-//! Acks of version 1 are per message, which is all that selective acknowledgement needs.
-//! And a peer takes any retransmission, at any time, as legal. So everything that QUIC
-//! does on the sender's side (RFC 9002) works towards an original that knows nothing of
-//! it: the peer sees duplicates and a faster flow.
+//! Acks of version 1 are per message, which is all that selective acknowledgement needs. And a peer
+//! takes any retransmission, at any time, as legal. So everything that QUIC does on the sender's
+//! side (RFC 9002) works with an unmodified original: the peer sees duplicates and a faster flow.
 //!
-//! * A message is **lost** when one that was sent three transmissions later is
-//!   acknowledged, or one sent any time later is, and 9/8 of a round trip passed.
-//!   The number three grows when it proves too small: an Ack for a message that was
-//!   acknowledged before says that sending it again was needless.
+//! * A message is **lost** when one that was sent three transmissions later is acknowledged, or one
+//!   sent any time later is, and 9/8 of a round trip passed. The threshold grows when a duplicate
+//!   Ack reveals a spurious retransmission.
 //! * When no answer comes at all, a **probe timeout** sends the oldest message again, then waits
-//!   twice as long, up to an epoch. Some ends take ten milliseconds for an Ack and do one thing
-//!   at a time: to repeat sooner than that would keep them busy with repetitions. So the
-//!   timeout follows round trips of Data, not of the Connect, and of those that it cut short, too.
+//!   twice as long, up to an epoch. Some peers are single-threaded and take ten milliseconds per
+//!   Ack, so earlier retransmissions would overload them. So the timeout follows round trips of
+//!   Data, not of the Connect, and of those that it cut short, too.
 //! * A **pacer** spreads transmissions over the round trip, at the rate of the
 //!   [bandwidth model](crate::bandwidth).
 //!

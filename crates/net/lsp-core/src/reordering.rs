@@ -1,11 +1,10 @@
-//! How much overtaking on the path is taken for normal.
+//! Adaptive reordering thresholds for loss detection.
 //!
-//! A message that is overtaken looks lost for a while. How long to wait depends on the
-//! path, so the waiting is learnt (as RACK does, RFC 8985, section 7.2): an Ack that
-//! repeats an older one says that sending again was needless, and both thresholds grow a
-//! little; losses in a row without such an Ack say that the path is in order again, and they
-//! shrink a little. They shrink much more slowly than they grow, since the news that losses
-//! weren't comes a round trip after a whole window of them.
+//! A reordered message looks lost for a while. How long to wait depends on the path, so it is
+//! learned, as in RACK (RFC 8985, section 7.2). A duplicate Ack reveals a spurious retransmission,
+//! and both thresholds grow a little; consecutive losses without one shrink them. They shrink much
+//! more slowly than they grow, because spurious retransmissions are revealed only a round trip
+//! after a whole window of them.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How long the way there and back takes.
+//! Round-trip time estimation.
 //!
 //! The estimator of RFC 9002, section 5 (itself RFC 6298's): a smoothed mean, a mean
 //! deviation, and the minimum. Samples come from messages that were sent exactly once

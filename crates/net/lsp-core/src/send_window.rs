@@ -1,4 +1,4 @@
-//! What the application wrote and the peer hasn't acknowledged.
+//! The send window: messages that the application wrote and the peer has not acknowledged.
 //!
 //! ```text
 //!   acknowledged | first                                    |

@@ -1,4 +1,4 @@
-//! The life of a connection as a table.
+//! A connection's state transitions, as a table.
 //!
 //! A connection is in one of five phases, and four things can happen to its phase.
 //! [`Phase::next`] is the whole table, written out, and the only place that decides; a

@@ -1,9 +1,9 @@
-//! The Live Sequence Protocol, version 2: encrypted, and made for real networks.
+//! The Live Sequence Protocol, version 2: encrypted, with congestion control and migration.
 //!
-//! A client offers it in the payload of an ordinary Connect, which servers of version 1
-//! ignore; a server that knows it answers in binary. From then on the connection has
-//! nothing of version 1 but its meaning: messages in order, exactly once, and a sign of life
-//! every epoch. The numbered clauses are in `docs/spec/lsp2.md`.
+//! A client offers it in the payload of an ordinary Connect, which servers of version 1 ignore; a
+//! server that knows it answers in binary. From then on the connection has nothing of version 1 but
+//! its meaning: messages in order, exactly once, and a heartbeat every epoch. The numbered clauses
+//! are in `docs/spec/lsp2.md`.
 //!
 //! * [`packet`], [`frame`], [`varint`]: bytes; [`noise`], [`crypto`], [`cookie`]: secrets;
 //! * [`send_stream`], [`receive_stream`]: messages as a stream of bytes;

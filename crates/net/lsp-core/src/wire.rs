@@ -4,18 +4,15 @@
 //! {"Type":1,"ConnID":1,"SeqNum":1,"Size":5,"Checksum":11701,"Payload":"aGVsbG8="}
 //! ```
 //!
-//! Six fields in this order, no spaces, the payload in base64 (standard alphabet,
-//! padded), `null` where there is none. Writing is one pass over a buffer, since the form
-//! is fixed. Reading goes through `serde_json`, because a peer may be any program that
-//! writes JSON: order, spaces and unknown fields are its own business; missing fields
-//! are zero, as in Go. Ends of the course's earlier years have no `Checksum`, or neither that
-//! nor `Size`: what they send is taken as it is.
+//! Six fields in this order, no spaces, the payload in base64 (standard alphabet, padded), `null`
+//! where there is none. Writing is one pass over a buffer, since the form is fixed. Reading goes
+//! through `serde_json`, because a peer may be any program that writes JSON: order, spaces and
+//! unknown fields are its own business; missing fields are zero, as in Go. Implementations from the
+//! course's earlier years have no `Checksum`, or neither that nor `Size`: what they send is taken
+//! as it is.
 //!
-//! Nothing here panics on bytes from outside; [`decode`] says what is wrong and the
-//! caller counts and drops it.
-//!
-//! A second version would live beside this module as another pair of `encode` and
-//! `decode` of the same [`Message`]s, chosen per connection.
+//! Nothing here panics on untrusted input; [`decode`] says what is wrong and the caller counts and
+//! drops it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,5 +1,5 @@
-//! What the networks of both versions are made of: datagrams in flight, a bottleneck with
-//! a queue before it, and time that jumps from one thing that happens to the next.
+//! The parts of both simulated networks: datagrams in flight, a bottleneck with a queue, and a
+//! discrete-event clock.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

@@ -22,7 +22,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What the calls promise
+//! # Guarantees
 //!
 //! * **`write`** queues a message and returns; it waits only while the connection's queue
 //!   is full ([`lsp_core::Config::send_messages_max`] and `send_bytes_max`). That it
@@ -49,8 +49,8 @@
 //! share the core behind a mutex; a message is not queued anywhere else, so the core's
 //! bounds are all the bounds there are. See `docs/internals/lsp.md`.
 //!
-//! A wake-up costs by what it brings: connections are found by address and timers by
-//! time, and connections that have nothing to do are not looked at.
+//! The cost of a wake-up does not depend on the number of connections: they are indexed by address
+//! and timers by deadline, so idle ones are not visited.
 
 mod client;
 mod config;

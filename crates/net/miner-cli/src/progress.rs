@@ -1,4 +1,4 @@
-//! How far, how fast, how long still, on stderr: a bar, or lines without a terminal.
+//! Progress, hash rate and time left on stderr: a bar, or lines without a terminal.
 
 use std::collections::VecDeque;
 use std::io::IsTerminal as _;

@@ -1,14 +1,13 @@
 //! The miner pool as a state machine: jobs of clients, cut into ranges for workers.
 //!
 //! A client asks for the smallest hash over a range of nonces, of a message or of a Bitcoin header;
-//! the search for a header's ends as soon as one meets the target. The [`Pool`] cuts the range
-//! into pieces that suit each worker's speed, keeps every worker busy across the distance,
-//! lets small jobs overtake large ones, hands the ranges of lost and late workers to others,
-//! and trusts no worker: what a worker claims is hashed again before it counts.
+//! the search for a header ends as soon as one meets the target. The [`Pool`] sizes ranges by each
+//! worker's speed, keeps workers busy despite network latency, lets small jobs overtake large ones,
+//! reassigns the ranges of lost and late workers, and verifies every result before it counts.
 //!
-//! Nothing here does input or output or reads a clock. What arrives goes in through
-//! `on_..` methods and [`Pool::submit`], with the time; what is to be done comes out of
-//! [`Pool::poll_action`], and [`Pool::poll_timeout`] says when to call back.
+//! Nothing here does I/O or reads a clock. Inputs are the `on_..` methods and [`Pool::submit`],
+//! which take the time; outputs come from [`Pool::poll_action`], and [`Pool::poll_timeout`] gives
+//! the next timer.
 //!
 //! ```
 //! use miner_core::{Action, Claim, ClientId, Config, Pool, Submission, Takes, WorkerId};
@@ -43,24 +42,23 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # Who is served first
+//! # Scheduling
 //!
-//! The job with the least work left, because that makes the mean response time smallest; but
-//! a job that waits gets ahead of those that come much later, so that none starves
-//! ([`Config::ageing`]). The jobs of one client stand in one queue of their own: a client
-//! with a hundred jobs delays another's first job no more than its own first one does.
+//! Shortest remaining work first, which minimizes the mean response time, with aging so that no job
+//! starves ([`Config::ageing`]). Each client's jobs form one queue, so a client with a hundred jobs
+//! delays another's first job no more than its own first one does.
 //!
-//! # Whom to believe
+//! # Verification
 //!
-//! One hash shows that a claimed nonce has the claimed hash. It doesn't show that no other
-//! nonce of the range has a smaller one; only hashing the range again would. So the server's
-//! own kernel samples: every result of a worker until one of some size has passed, and then one in
-//! [`Config::check_one_in`], is checked over a sixteenth of its range. A worker of ours reports
-//! the minimum of each sixteenth, and one of them must come out exactly; from an original worker
-//! there is only the total, which must not be beaten. A worker that is caught loses its
-//! connection and all its credit in unfinished jobs, and that work is done again. What remains
-//! is stated openly: a worker that cheats rarely is caught with the probability of being
-//! sampled while cheating, and a job that was answered before that stays answered.
+//! One hash shows that a claimed nonce has the claimed hash. It doesn't show that no other nonce of
+//! the range has a smaller one; only hashing the range again would. So the server's own kernel
+//! samples: every result of a worker until one of some size has passed, and then one in
+//! [`Config::check_one_in`], is checked over a sixteenth of its range. A worker of ours reports the
+//! minimum of each sixteenth, and one of them must come out exactly; from an original worker there
+//! is only the total, which must not be beaten. A worker that is caught loses its connection and
+//! all its credit in unfinished jobs, and that work is done again. Cheating is not ruled out: a
+//! worker is caught only if it is sampled while cheating, and a job that was answered before that
+//! stays answered.
 //!
 //! A nonce that meets a header's target needs no such trust: one hash proves it.
 //!
@@ -69,9 +67,9 @@
 //! Speeds are counted in hashes of messages; a header's nonce counts as two, which is what
 //! it costs with every kernel, within a tenth.
 //!
-//! What a worker works on is not taken back when a smaller job arrives, only what waits behind
-//! it; a small job so waits for up to [`Config::range_span`]. The order of jobs is recomputed
-//! for every batch of inputs, which costs microseconds for a thousand jobs.
+//! A smaller job preempts only queued ranges, not running ones, so it waits for up to
+//! [`Config::range_span`]. The order of jobs is recomputed for every batch of inputs, which costs
+//! microseconds for a thousand jobs.
 //!
 //! # It is not
 //!

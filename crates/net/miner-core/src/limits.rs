@@ -1,4 +1,4 @@
-//! Every bound of the pool that is not in the configuration.
+//! The pool's fixed limits.
 
 /// Bytes of a message to mine. With its escapes in JSON it must fit a datagram.
 pub const MESSAGE_BYTES_MAX: usize = 1_000;

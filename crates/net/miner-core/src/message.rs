@@ -1,21 +1,21 @@
-//! What clients, the server and workers tell each other: JSON, as in the original course.
+//! The messages between clients, the server and workers: JSON, as in the original course.
 //!
-//! An original message has the keys `Type` (0 join, 1 request, 2 result), `Data`, `Lower`,
-//! `Upper`, `Hash` and `Nonce`, all of them always. What ours add is in one more key, `Ext`,
-//! which an original end skips, as its decoder skips every unknown key:
+//! An original message has the keys `Type` (0 join, 1 request, 2 result), `Data`, `Lower`, `Upper`,
+//! `Hash` and `Nonce`, all of them always. What ours add is in one more key, `Ext`, which original
+//! peers ignore:
 //!
 //! * A worker of ours joins with `Ext: {Version, Speed, Headers}`. Only then do its requests
 //!   carry `Ext: {Version, Range, Header}`, of which it repeats `Range` in the result together
 //!   with the minima of sixteen pieces, and only it is sent `Type` 4, which takes a range back.
 //! * A client of ours asks with `Ext: {Version, Key, Progress, Header}`. Only then is it sent
 //!   `Type` 3, the progress of its job.
-//! * Who is turned away hears why: `Type` 5, with the reason in `Data`. Only ends that speak
-//!   version 2 of LSP are sent it, since no original does.
+//! * A rejected peer gets `Type` 5, with the reason in `Data`. Only peers that speak version 2 of
+//!   LSP are sent it, since no original does.
 //! * `Header` says that `Data` is a Bitcoin header, as 160 hexadecimal digits, and not text to be
 //!   hashed. Only workers that said `Headers` are asked for one.
 //!
-//! An original server ignores `Ext` in a join or a request and answers without it, which
-//! tells our ends to do without too.
+//! An original server ignores `Ext` in a join or a request and answers without it, which tells our
+//! peers to omit it too.
 
 use miner_kernels::{Best, Problem};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Bugs on purpose, to prove that the simulator would find them.
+//! Planted bugs, which show that the simulator would find real ones.
 //!
 //! Compiled in only with the feature `planted`; without it [`planted!`] is the constant
 //! `false`.

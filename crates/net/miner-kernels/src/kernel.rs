@@ -1,4 +1,4 @@
-//! Which instructions to hash with: what the CPU has, and what is fastest on it.
+//! Chooses the fastest instruction set that the CPU has.
 
 use core::fmt;
 use core::hint::black_box;

@@ -1,4 +1,4 @@
-//! What a kernel may take as settled: the part of a block that is the same for all nonces.
+//! Precomputes the part of a block that is the same for all nonces.
 //!
 //! Only a few words of a block change from nonce to nonce. The rounds before the first of
 //! them come out the same every time, and so do the terms of the message schedule that

@@ -1,7 +1,7 @@
 //! Bitcoin addresses: which output script each stands for.
 //!
-//! Witness addresses are in base 32 with a checksum of their own (BIP 173, and BIP 350 from
-//! witness version 1 on), older ones in base 58 with the beginning of a double SHA-256.
+//! Witness addresses use Bech32 (BIP 173) or, from witness version 1 on, Bech32m (BIP 350). Older
+//! ones use `Base58Check`.
 
 use miner_kernels::double_sha256;
 use thiserror::Error;

@@ -4,11 +4,11 @@
 //!   into messages, checks samples with its own kernel, and keeps jobs in a
 //!   [`kv::store::Store`].
 //! * [`worker::run_until`] hashes what the server hands out, on several threads.
-//! * [`client::ask_until`] has one job done.
+//! * [`client::ask_until`] submits one job and waits for its result.
 //! * [`block::search`] looks for the nonce of a Bitcoin header, on several threads, without
 //!   a pool.
 //! * [`stratum::serve`] hands block templates to stock miners over Stratum v1.
-//! * [`address::script`] says whom a Bitcoin address pays.
+//! * [`address::script`] converts a Bitcoin address to its output script.
 //! * [`template::Template`] makes such headers, and whole blocks, of what a Bitcoin node
 //!   answers to `getblocktemplate`.
 //!

@@ -271,7 +271,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "actors",
-        // Their messages between nodes are generated here: nobody else uses them.
+        // Their messages between nodes are generated here: no other crate uses them.
         uses: "bytes parking_lot prost protox stdx thiserror tokio tokio-stream tonic \
             tonic-prost tonic-prost-build tracing",
         tests_use: "listen",
@@ -326,7 +326,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kmeans",
-        // Its gRPC messages are generated here: they are few, and nobody else uses them.
+        // Its gRPC messages are generated here: they are few, and no other crate uses them.
         uses: "bytes kmeans-kernels kv-client launch listen mapreduce-data prost protox \
             serde serde_json stdx tempfile thiserror tokio tokio-stream tonic \
             tonic-prost tonic-prost-build tracing",

@@ -1,4 +1,4 @@
-//! Backups of running clusters, and clusters made of backups.
+//! Backups of running clusters, and restoring them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -157,7 +157,7 @@ async fn a_backup_survives_the_death_of_every_node_that_could_send_it() {
         wait_until("it is under way", || {
             backup.has_ended() || fs::metadata(&part).is_ok_and(|part| part.len() > 1 << 20)
         });
-        // On a quick machine it may be done before anybody looks.
+        // On a fast machine it may have finished already.
         if !backup.has_ended() {
             backup.signal(Signal::STOP);
             break backup;
@@ -237,7 +237,7 @@ async fn a_restore_that_is_interrupted_leaves_an_empty_cluster() {
             redis::cmd("DEL").arg("key").exec(&mut connection).unwrap();
         }
     }
-    // Nobody told the cluster; another restore takes over at once.
+    // The cluster was not told; another restore takes over at once.
     kontiki(&cluster, &["restore", &file], 0);
     let restored = all(&client).await;
     assert_eq!(restored.len(), expected.len());

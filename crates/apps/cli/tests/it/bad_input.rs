@@ -1,4 +1,4 @@
-//! Trouble gets one clear message that says what to do, and the right exit code.
+//! Bad input gets one clear message that says what to do, and the right exit code.
 
 use std::fs;
 use std::io::{Read as _, Write as _};

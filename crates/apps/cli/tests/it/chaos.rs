@@ -1,7 +1,7 @@
-//! Everything at once: clients at every frontend, and nodes that are killed, frozen, cut off, replaced, without
-//! space, and wrong about the time. Afterwards there must be an order of all calls that explains every
-//! answer, nobody may have seen half of a transaction or written under a lock that was another one's by then, and
-//! whoever watched must have been told each change once.
+//! Fault injection into real processes: clients use every frontend while nodes are killed, paused,
+//! partitioned and replaced, disks fill and clocks are wrong. The history must be linearizable, no
+//! client may see half of a transaction or write with a stale fencing token, and a watch must
+//! deliver each change once.
 //!
 //! `cargo xtask chaos` runs it for minutes, on machines of its own. Environment: `KONTIKI_CHAOS_SECONDS`,
 //! `KONTIKI_CHAOS_SEED`, `KONTIKI_CHAOS_NODES`, `KONTIKI_CHAOS_GROUPS`, `KONTIKI_CHAOS_LEASE` (a

@@ -1,5 +1,4 @@
-//! A real browser, spoken to over a pipe: Chromium's protocol for tools, messages of JSON with a
-//! zero behind each.
+//! A driver for Chromium: the `DevTools` protocol over a pipe, as NUL-terminated JSON.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -42,7 +41,7 @@ impl Chromium {
         let pipes = ["in", "out"];
         let made = Command::new("mkfifo").args(pipes).current_dir(dir).status();
         assert!(made.unwrap().success());
-        // It reads from descriptor 3 and writes to 4. Opened both ways, they wait for nobody.
+        // It reads from descriptor 3 and writes to 4. Opening them read-write does not block.
         let process = Command::new("sh")
             .args(["-c", r#"exec "$0" "$@" 3<>in 4<>out"#])
             .arg(program)
@@ -96,7 +95,7 @@ impl Chromium {
         }
     }
 
-    /// A page of somebody new.
+    /// A tab for a new visitor.
     pub(crate) fn person(&mut self, address: &str) -> Tab {
         let context = self.call(None, "Target.createBrowserContext", &json!({}));
         let person = context["browserContextId"].as_str().unwrap().to_owned();

@@ -1,5 +1,5 @@
-//! The graded scenarios of the system with leader leases that this database descends from, on five
-//! processes with its files, its trace, its client's call and its rule for leases.
+//! The graded scenarios of the leader lease assignment that this database descends from, on five
+//! processes, with its file layout, trace, client call and lease rule.
 //!
 //! Each has a thread for connections, because it also waits for processes: a node that stops waits
 //! for its clients to close theirs.
@@ -97,13 +97,13 @@ impl Five {
             request: request.to_owned(),
         };
         match client.serve_client(request).await {
-            // A restarted node refuses everybody until a leader confirms that there are no users.
+            // A restarted node refuses all clients until a leader confirms that there are no users.
             Err(status) if status.code() == tonic::Code::Unavailable => None,
             reply => Some(reply.expect("the request is understood").into_inner()),
         }
     }
 
-    /// As the original's client: asks whoever is said to lead until there is a success.
+    /// As the original's client: follows leader hints until the request succeeds.
     async fn done(&mut self, request: &str) -> String {
         let deadline = Instant::now() + DEADLINE;
         let mut at = self.leader;
@@ -118,7 +118,7 @@ impl Five {
             let named = reply.leader_id.parse::<usize>().ok();
             let next = named.filter(|&id| id != at + 1 && self.cluster.runs(id - 1));
             at = next.map_or((at + 1) % self.cluster.len(), |id| id - 1);
-            // Nobody may lead for a while, and no event says when.
+            // There may be no leader for a while, and no event announces the next one.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }

@@ -1,4 +1,4 @@
-//! What is done to the nodes: killed, paused, restarted, on a schedule drawn from a seed.
+//! A seeded schedule of faults: nodes are killed, paused and restarted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -48,7 +48,7 @@ impl Wire {
     }
 }
 
-/// Waits until somebody else leads; returns its position.
+/// Waits until another node leads; returns its position.
 async fn next_leader(cluster: &Cluster, old: usize) -> usize {
     // The old one is dead or paused: to ask it would take until a timeout.
     let others = (0..cluster.len()).filter(|at| *at != old);

@@ -1,4 +1,4 @@
-//! What one client may take up, at all frontends together.
+//! Per-client quotas, across all frontends.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ fn one_client_can_not_take_everything() {
         let mut client = TcpStream::connect(("127.0.0.1", cluster.port(0, frontend))).unwrap();
         client.write_all(b"PING\r\n").unwrap();
         let mut answer = [0; 7];
-        // Whoever is too much is hung up on, with or without a word of ours on the way.
+        // A connection over the limit is closed, with or without an error reply.
         let answered = client.read_exact(&mut answer).is_ok() && answer == *b"+PONG\r\n";
         (client, answered)
     };

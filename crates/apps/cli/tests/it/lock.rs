@@ -1,4 +1,4 @@
-//! `kontiki lock` with real commands and real signals: one at a time, and a holder that was frozen can't write.
+//! `kontiki lock` with real commands and signals: mutual exclusion, and fencing of a paused holder.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -102,7 +102,7 @@ fn a_command_runs_while_the_lock_is_held_and_its_exit_code_comes_back() {
     }
     assert_eq!(shell.run(&["get", "k"]).1, token);
 
-    // As `env` has it, and nobody waits for the lock first.
+    // As with `env`, and without waiting for the lock first.
     let (code, _, errors) = shell.run(&["lock", "l", "--", "no-such-command"]);
     assert_eq!(code, Some(127), "{errors}");
     let file = directory.path().join("not-executable");

@@ -1,6 +1,6 @@
-//! The `kontiki` binary as a user meets it: real processes, real files, real signals, real
-//! clients. Proves that the commands work, that trouble gets one clear message, and that no
-//! acknowledged write is lost while leaders are killed, paused and restarted.
+//! End-to-end tests of the `kontiki` binary, with real processes, files, signals and clients: the
+//! commands work, errors are clear, and no acknowledged write is lost while leaders are killed,
+//! paused and restarted.
 //!
 //! `real_input` loads a word list, `real_files` counts the words of licences; `cargo xtask demo words`
 //! and `cargo xtask demo files` run them at full size.

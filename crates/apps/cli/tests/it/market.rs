@@ -242,7 +242,7 @@ fn a_killed_market_goes_on_where_it_was() {
     run(dir.path(), &[&seller[..], &["register"]].concat());
     let sell = ["sell", "--name", "Lamp", "--quantity", "5", "--price", "5"];
     assert!(text(&run(dir.path(), &[&seller[..], &sell].concat())).ends_with("Item ID: 1\n"));
-    // The seller is away while somebody buys.
+    // The seller is offline during a purchase.
     let bought = run(dir.path(), &["buyer", "--market", &market, "buy", "1"]);
     assert_eq!(text(&bought), "SUCCESS\n");
     server.0.kill().unwrap();

@@ -1,5 +1,6 @@
-//! Many buyers for the same goods, at two market servers on three nodes, while nodes and servers are killed.
-//! Every unit must be sold, and none twice: buyers repeat whatever got no answer, with the same key.
+//! Many buyers compete for the same goods, at two market servers on three nodes, while nodes and
+//! servers are killed. Every unit must be sold exactly once: buyers retry unanswered requests with
+//! the same idempotency key.
 //!
 //! Environment: `KONTIKI_DEMO_SECONDS` (of faults; default 8), `KONTIKI_DEMO_SEED` (of the schedule; default 7).
 

@@ -1,4 +1,5 @@
-//! The market behind nginx, set up as `docs/market/shop.md` has it: news come through at once, in pages and in streams.
+//! The market behind nginx, configured as in `docs/market/shop.md`: notifications arrive without
+//! buffering, in pages and in streams.
 
 use std::fs;
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Tables of goods, in and out of a real market.
+//! Importing and exporting items at a real market.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! A market that encrypts: its calls, its shop on the web, and those whom it calls back.
+//! TLS on a market's gRPC port, web shop and callbacks.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -124,7 +124,7 @@ fn ctest_the_client_prints_disconnected() {
     assert_eq!(waiting.ended(), ("Disconnected\n".to_owned(), Some(1)));
 }
 
-/// Where nobody listens there is nothing to be disconnected from.
+/// A client that never reached a server does not report a disconnection.
 #[test]
 fn a_client_that_finds_no_server_says_so() {
     let unused = testkit::free_address();
@@ -190,7 +190,7 @@ fn mtest_a_lost_worker_s_job_goes_to_another() {
     assert_eq!(asking.ended(), (result("handed on", 20_000_000), Some(0)));
 }
 
-/// Nobody is to wait until one that was stopped counts as lost.
+/// A peer that is stopped closes its connection, so the others need no timeout to notice.
 #[test]
 fn who_is_interrupted_says_goodbye() {
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -53,7 +53,7 @@ impl Lab<'_> {
         });
     }
 
-    /// Asks whoever leads; empty when nobody does.
+    /// Asks the leading coordinator; empty if there is none.
     fn ask(&self, words: &[&str]) -> String {
         let addresses = self.addresses.join(",");
         let words = [&["mr"][..], words, &["--coordinator", &addresses]].concat();

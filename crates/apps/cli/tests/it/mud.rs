@@ -1,4 +1,5 @@
-//! `kontiki mud` as real processes: people stay while the game is replaced and killed, and everything can be encrypted.
+//! `kontiki mud` as real processes: players stay connected while the game is restarted or killed,
+//! and every listener supports TLS.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

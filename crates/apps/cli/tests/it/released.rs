@@ -1,4 +1,4 @@
-//! Directories that released versions wrote open whole.
+//! Data directories written by released versions open with all their data.
 //!
 //! `tests/released/COMMIT` holds what the binary of that commit left behind: `up` three nodes that
 //! were stopped in order, `text` one node with `--log-format text` that was killed, `groups` the three nodes with their keys in three groups, `market` a market. The files are
@@ -31,7 +31,8 @@ fn check(connection: &mut redis::Connection) {
     check_moved(connection, 0);
 }
 
-/// The same where keys have moved: they expire later by the time that they were on their way, up to so many seconds.
+/// The same for keys that were migrated: they expire later by the duration of the migration, at
+/// most `late` seconds.
 fn check_moved(connection: &mut redis::Connection, late: i64) {
     let mut ask = |command: &str, key: &str| -> Value {
         redis::cmd(command).arg(key).query(connection).unwrap()

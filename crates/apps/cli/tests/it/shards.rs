@@ -67,7 +67,7 @@ pub(crate) fn shard(cluster: &Cluster, args: &[&str]) {
     assert_eq!(ran.status.code(), Some(0), "{args:?}: {error}");
 }
 
-/// `TestConcurrent3_5B`, `TestRecoverCtrler5B`: whoever hands slots over may die in the middle.
+/// `TestConcurrent3_5B`, `TestRecoverCtrler5B`: the node that drives a migration may die during it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slots_move_whole_while_nodes_are_killed() {
     let directory = tempfile::tempdir().unwrap();
@@ -115,7 +115,7 @@ fn printed(cluster: &Cluster, args: &[&str]) -> String {
     String::from_utf8(ran.stdout).unwrap()
 }
 
-/// Whoever waits for slots, or asks for them, hears how far they are; and at the end what it came to.
+/// A client that waits for a migration, or queries it, sees its progress, and then a summary.
 #[test]
 fn slots_in_flight_are_reported_until_they_arrive() {
     let directory = tempfile::tempdir().unwrap();
@@ -125,7 +125,7 @@ fn slots_in_flight_are_reported_until_they_arrive() {
     let key = keys.find(|key| hash_slot(key.as_bytes()) < 200);
     let key = key.expect("some key is there");
     printed(&cluster, &["put", &key, &"v".repeat(100_000)]);
-    // Nobody takes them.
+    // The target group is down.
     cluster.kill_node(2);
     shard(&cluster, &["move", "0-99", "2", "--detach"]);
     let mut status = String::new();
@@ -287,7 +287,7 @@ fn nodes_restart_in_turn_and_no_request_fails() {
                 set.unwrap_or_else(|error| panic!("while node {} restarts: {error}", at + 1));
             }
         });
-        // For as long as it may have promised before, a node that has started votes for nobody.
+        // A restarted node refuses all votes for as long as an earlier promise could last.
         wait_for_quiescence(&cluster, 6);
     }
     cluster.stop();

@@ -1,4 +1,4 @@
-//! Encryption at every frontend, with certificates that `kontiki cert` makes.
+//! TLS on every frontend, with certificates from `kontiki cert`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -79,7 +79,7 @@ fn every_listener_trusts_only_its_own_ca() {
     let put = |endpoint: &str, tls: &[&str]| run(&[&["put", "k", "v", endpoint], tls].concat());
     let output = put(&all, &[&flag(&authority)]);
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));
-    // Whichever frontend is tried, there is no other answer, so nobody waits for one.
+    // Every frontend would give the same error, so the client does not wait for its timeout.
     let (began, timeout) = (Instant::now(), format!("--timeout={}", DEADLINE.as_secs()));
     for (tls, trouble) in [
         (vec![], "speaks TLS only"),
@@ -280,7 +280,7 @@ async fn a_cluster_moves_to_tls_node_by_node_without_a_failed_write() {
         while let Some(client) = both.get(seen.load(Ordering::Relaxed)) {
             let number = written.load(Ordering::Relaxed).to_string();
             match client.put("k", number, Expiry::Never).await {
-                // A node that stops may not know any more what became of a write under way.
+                // A node that stops may not know the outcome of a write in flight.
                 Outcome::Committed(()) | Outcome::Unknown(_) => {}
                 Outcome::Rejected(failed) => panic!("{failed}"),
             }

@@ -1,4 +1,5 @@
-//! Encryption, and the users of a cluster, where there are no users of their own: the compute engine and k-means.
+//! TLS and a cluster's users for the services that have no users of their own: `MapReduce` and
+//! k-means.
 
 use std::fs;
 use std::path::Path;

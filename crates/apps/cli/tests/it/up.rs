@@ -1,4 +1,4 @@
-//! `kontiki up`: ready, restarted with its data, stopped in order, and never an orphan left.
+//! `kontiki up`: readiness, restarts with data, clean shutdown, and no orphaned processes.
 
 use std::net::TcpStream;
 use std::path::Path;

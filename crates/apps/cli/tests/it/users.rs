@@ -1,4 +1,4 @@
-//! Users of a cluster whose nodes die, stand still and come back.
+//! Users in a cluster whose nodes are killed, paused and restarted.
 
 use std::env;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Damaged files and lost majorities: what is left is used, and what is lost is told.
+//! Recovery from damaged files and lost majorities: surviving data is used, and losses are
+//! reported.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -162,8 +163,8 @@ async fn what_is_left_of_several_groups_becomes_one() {
     cluster.stop();
 }
 
-/// Writes the same number under two keys at once, in slots of any groups, until nobody answers. The last number that was
-/// acknowledged of each pair.
+/// Writes the same number to two keys atomically, in slots of any groups, until no node answers.
+/// Returns each pair's last acknowledged number.
 async fn write_pairs(url: String, pairs: u64) -> Vec<u64> {
     let mut written = vec![0; usize::try_from(pairs).unwrap()];
     let client = redis::Client::open(url).unwrap();
@@ -204,8 +205,8 @@ async fn recovered(out: &str, into: &Path) -> (Process, Client, BTreeMap<Vec<u8>
     (process, client, found.collect())
 }
 
-/// Everything ends at once, while slots move and commands in several groups are under way. Who has all directories has
-/// everything; without a group its slots are empty, and the others whole.
+/// All nodes die during slot migrations and cross-shard transactions. Recovery from all directories
+/// keeps everything; without one group, its slots are empty and the others intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_killed_during_migrations_and_transactions_become_one() {
     const PAIRS: u64 = 12;
@@ -268,7 +269,7 @@ async fn groups_killed_during_migrations_and_transactions_become_one() {
             }
         }
     }
-    // What is lost can be written anew.
+    // Lost keys can be written again.
     fill(&client, 0..60).await;
     assert!(all(&client).await.len() >= 60);
 }
@@ -368,7 +369,7 @@ async fn a_running_node_repairs_what_it_finds_damaged() {
     let table = largest(&engine, &|name| name.contains("/tables/"));
     flip(&table, fs::read(&table).unwrap().len() / 2);
 
-    // Whoever reads all finds it.
+    // Reading all keys finds the damage.
     let reader = client_of([cluster.grpc(leader)]);
     let failed = reader.list(&Listing::default()).await.is_err();
     for number in 0..300 {

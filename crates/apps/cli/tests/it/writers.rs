@@ -1,4 +1,4 @@
-//! Redis clients that write one key for each word, and go on whatever happens to the nodes.
+//! Redis clients that write one key for each word, and retry across node failures.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! People who shop as those of Online Boutique's load generator do.
+//! Simulated shoppers, modelled on Online Boutique's load generator.
 //!
 //! What they do, how often, and how long they wait in between is from `src/loadgenerator/locustfile.py` of
 //! `github.com/GoogleCloudPlatform/microservices-demo` (Google LLC, Apache License 2.0).

@@ -1,4 +1,4 @@
-//! The auditor finds what doesn't fit.
+//! The audit detects planted discrepancies.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Numbers up to their limits, and how many can be at something at once.
+//! Limits on numbers and on concurrent reservations.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A database in memory, and a market on it without any wires.
+//! An in-memory database, and a market on it without networking.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, sync_channel};

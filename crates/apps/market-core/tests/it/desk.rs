@@ -1,4 +1,4 @@
-//! The desk, one action at a time.
+//! Request batching (`Desk`), one action at a time.
 
 use std::sync::mpsc::{Receiver, sync_channel};
 
@@ -9,7 +9,7 @@ use crate::database::Database;
 
 const NOW: Moment = Moment::from_millis(1_766_000_000_000);
 
-/// Somebody wants an account.
+/// Requests a new account.
 fn ask(desk: &mut Desk) -> Receiver<Result<u64, Refusal>> {
     let (sender, receiver) = sync_channel(1);
     let answer = move |answer| sender.send(answer).unwrap();

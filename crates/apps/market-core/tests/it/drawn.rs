@@ -1,5 +1,5 @@
-//! Markets where everything happens, in a drawn order: what is sold and ordered, paid too early, too late, wrongly
-//! or never, sent, taken back, rated and wished for. The auditor has nothing to say after any of it.
+//! Randomized markets: sales, orders, early, late, wrong and missing payments, shipping,
+//! cancellations, ratings and wishes. The audit must pass after each.
 
 use core::fmt::{Debug, Write as _};
 use core::time::Duration;

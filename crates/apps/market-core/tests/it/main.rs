@@ -1,5 +1,5 @@
-//! The market's rules on a database in memory: what each of them does and refuses, several servers that
-//! sell the same goods while transactions are lost and repeated, and an auditor that finds planted errors.
+//! The market's rules on an in-memory database: their effects and refusals, several servers that
+//! sell the same goods while transactions are lost and retried, and the audit.
 #![expect(
     clippy::unwrap_used,
     reason = "tests: helpers are not recognised as such"

@@ -1,4 +1,4 @@
-//! Drawn searches in an index where items come and go.
+//! Random searches in an index while items are added and removed.
 
 use core::fmt::Write as _;
 use std::collections::BTreeMap;

@@ -135,7 +135,7 @@ fn a_higher_price_is_confirmed_and_a_lower_one_taken() {
     put(&mut market, anna(), item, 1).unwrap();
     reprice(&mut market, 800);
     let second = order(&mut market, anna(), "b", None, later()).unwrap();
-    // A payment is under way: what was agreed stands.
+    // A payment is pending: the agreed price stands.
     reprice(&mut market, 2_000);
     paid(&mut market, &anna(), &second.id, "p", 800);
     let second: Order = market.database.get(&(anna(), second.id)).unwrap();
@@ -397,7 +397,7 @@ fn a_coupon_counts_as_used_while_a_payment_is_awaited() {
     market
         .run(move |draft| cancel(draft, &anna(), &id))
         .unwrap();
-    // So it can when nobody has paid, to the second.
+    // The same holds for an unpaid order, to the second.
     use_it(&mut market, ben(), "b").unwrap();
     market.now = market.now.after(HOLD - Duration::from_millis(1));
     use_it(&mut market, anna(), "c").unwrap_err();

@@ -1,6 +1,6 @@
-//! Several servers on one database, in virtual time: transactions are delayed, their answers lost, and
-//! servers killed; buyers ask again until they know. In the end the auditor has nothing to say, and every
-//! buyer got what they were told.
+//! Several servers on one database, in virtual time: transactions are delayed, replies lost and
+//! servers killed, and buyers retry until they get a reply. In the end the audit must pass, and
+//! every reply must match the stored orders.
 
 use core::fmt::Write as _;
 use core::time::Duration;
@@ -135,7 +135,7 @@ impl World {
             answers.lock().unwrap().entry(buyer).or_insert(outcome);
         };
         self.desks[server].0.push(request(rule, answer));
-        // Whoever hears nothing asks another server.
+        // A buyer without a reply asks another server.
         let again = self.now.after(Duration::from_millis(200));
         self.events
             .push(again, Happening::Ask(buyer, (server + 1) % SERVERS));

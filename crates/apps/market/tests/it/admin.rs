@@ -421,7 +421,7 @@ async fn an_administrator_manages_orders_coupons_and_accounts() {
         shop.get("/admin/users").await.text.matches("<li>").count(),
         2
     );
-    // A stale page must not promote whoever has taken the name since.
+    // A stale page must not promote the next account with that name.
     Browser::join(&market.web, "Anna").await;
     let stale = [("user", "u:Anna"), ("do", "promote")];
     assert_eq!(admin.post("/admin/users", &stale).await.status, 409);

@@ -1,4 +1,4 @@
-//! As much of a browser as a form needs: it keeps cookies and follows no link by itself.
+//! A minimal HTTP client for forms: it keeps cookies and follows no redirects.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ impl Browser {
         }
     }
 
-    /// Somebody who joined.
+    /// A browser that has signed up.
     pub(crate) async fn join(address: &str, name: &str) -> Self {
         let mut browser = Self::new(address);
         let answer = browser

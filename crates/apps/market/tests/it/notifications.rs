@@ -1,4 +1,4 @@
-//! Who is told what, when they hang, are gone, or can't be called.
+//! Notifications to clients that hang, disconnect or cannot be called back.
 
 use std::net::TcpListener;
 use std::time::Instant;
@@ -58,7 +58,7 @@ async fn add_to_wish_list_tells_of_every_update() {
             assert_eq!((item.quantity, item.price_cents), (quantity, 100));
         }
     }
-    // The silent one is given 5 seconds: nobody waited for it.
+    // The silent client has a timeout of 5 seconds: the others did not wait for it.
     assert!(begin.elapsed().as_secs() < 4, "{:?}", begin.elapsed());
     market.stop().await;
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use crate::browser::{Answer, Browser};
 use crate::world::{Running, bank};
 
-/// Somebody with a shop of their own.
+/// A signed-in seller.
 pub(crate) async fn seller(market: &Running, name: &str) -> Browser {
     let mut seller = Browser::join(&market.web, name).await;
     assert_eq!(seller.post("/desk", &[]).await.to, "/desk/new");
@@ -52,7 +52,7 @@ async fn a_buyer_joins_finds_buys_once_and_rates() {
         sell(&mut shop, "Desk lamp", "1.299,50", "3").await.to,
         "/items/1"
     );
-    // Whoever isn't signed in is asked to, and comes back.
+    // A visitor is redirected to the sign-in page, and back afterwards.
     let mut anna = Browser::new(&market.web);
     let found = anna.get("/?q=lmap").await;
     assert!(found.text.contains("Desk lamp") && found.text.contains("$1,299.50"));
@@ -247,7 +247,7 @@ async fn who_takes_a_name_again_gets_nothing_of_who_had_it() {
 
     let remove = |password| [("password", password)];
     assert_eq!(anna.post("/me/remove", &remove("guess")).await.status, 401);
-    // Somebody waits for a desk.
+    // An order for a desk is still open.
     let refused = anna.post("/me/remove", &remove("long enough")).await;
     assert_eq!(refused.status, 409, "{}", refused.text);
     assert_eq!(ben.post(&format!("{sold}/cancel"), &[]).await.to, sold);

@@ -1,4 +1,4 @@
-//! A server in this process, and clients that note what they hear.
+//! An in-process server, and clients that record their notifications.
 
 use std::path::Path;
 use std::time::Duration;
@@ -105,7 +105,7 @@ impl Running {
     }
 }
 
-/// Somebody who listens.
+/// A client with a callback listener.
 pub(crate) struct End {
     pub(crate) address: String,
     heard: mpsc::Receiver<pb::Item>,

@@ -1,4 +1,4 @@
-//! What people see when passwords or coins can't be looked up.
+//! The messages that players see when accounts or coins are unavailable.
 
 use std::time::Duration;
 

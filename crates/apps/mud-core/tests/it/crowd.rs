@@ -1,5 +1,5 @@
-//! Many who do anything at any time, in two regions that lose each other: coins are conserved, nobody is in two
-//! places, and every thing is in one.
+//! Random play in two regions with partitions: coins are conserved, and every player and thing is
+//! in exactly one place.
 
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Everything has a limit, which holds to the last.
+//! Every limit, at its boundary.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Stories that people live through, as they see them, and what holds whatever many of them do.
+//! Transcripts of play, and invariants under random play.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! What programs are told besides the text: where somebody is, how they are, and what is a secret.
+//! Structured output for clients: location, vitals, and password prompts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

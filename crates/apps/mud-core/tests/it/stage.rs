@@ -1,4 +1,4 @@
-//! Regions with everything around them: a store that they share, banks, passwords, and people who type.
+//! Test fixtures: regions with a shared store, coin accounts, passwords and scripted players.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

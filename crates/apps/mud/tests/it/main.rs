@@ -1,4 +1,4 @@
-//! The game as people reach it: real connections, real stores, restarts.
+//! The game over real connections and stores, with restarts.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,11 +1,10 @@
-//! Azure's store, with what the library leaves out: how a copy stands.
+//! Azure Blob Storage, with the copy status that the library omits.
 //!
-//! `Copy Blob` answers `202` as soon as a copy is accepted. It may be done by then, or be "pending":
-//! then the store goes on by itself, and the copy succeeds, fails or is aborted later. Until it has
-//! succeeded the new blob is empty, and after a failure it stays so. `Get Blob Properties` tells, in the
-//! header `x-ms-copy-status`. The library's `copy` returns with the first answer, whatever that says,
-//! and its `head` drops the header. But it hands on the metadata that users give to blobs: the header
-//! travels under such a name, which no user can give, because theirs have no hyphens.
+//! `Copy Blob` returns `202` once a copy is accepted. The copy may still be "pending", and then
+//! succeeds, fails or is aborted later. The new blob is empty until it succeeds. `Get Blob
+//! Properties` reports the state in the header `x-ms-copy-status`. The library's `copy` returns at
+//! the first response, and its `head` drops that header but passes user metadata on. So the header
+//! is renamed to a metadata key with a hyphen, which no user's key can have.
 
 use core::future::Future;
 use core::pin::Pin;

@@ -1,7 +1,7 @@
 //! Output under a prefix of an object store.
 //!
-//! An object appears whole, when its upload is completed. Stores can't rename: a file gets its last
-//! name by a copy that the store makes itself.
+//! An object appears atomically when its upload completes. Object stores cannot rename, so a file
+//! gets its final name by a server-side copy.
 
 use std::collections::VecDeque;
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! What happens when the process has no file descriptor left. Alone in its process, for it takes them all.
+//! A listener survives running out of file descriptors. The test uses them all, so it needs its own
+//! process.
 
 use std::fs::File;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The world itself, run with a toy: a counter that must never go back, kept with and
-//! without a sync. The second one is the canary: a world that doesn't catch it is broken.
+//! The simulator, tested with a toy: a counter that must never decrease, stored with and without a
+//! sync. The second is the canary: the simulator must catch it.
 
 use core::time::Duration;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! The machine stops at every single operation of a workload, in many ways.
+//! A simulated power loss at every operation of a workload, with every kind of data loss.
 
 use std::io;
 

@@ -280,7 +280,7 @@ fn a_failed_fsync_closes_the_log_for_ever() {
         disk.fail_at(disk.operations(), io::ErrorKind::Other);
         let error = opened.log.sync().unwrap_err();
         assert!(error.to_string().contains("fsyncgate"), "{error}");
-        // The disk works again, which must not make anybody believe that the data is safe.
+        // The disk works again, but the log must not report the lost data as durable.
         for _ in 0..3 {
             let error = opened.log.sync().unwrap_err();
             assert!(matches!(error, WalError::Poisoned(_)), "{error}");

@@ -1,5 +1,4 @@
-//! A real file system on a disk that loses a write: what `crash.rs` does to files in memory, done by
-//! Linux itself.
+//! A real file system on a disk that loses a write: the faults of `crash.rs`, under Linux itself.
 //!
 //! The disk is a sparse file in a memory file system. When that is full, writes to parts that were never
 //! written fail.
@@ -135,7 +134,7 @@ fn what_linux_shows_after_a_failed_sync_is_written_again() {
         assert!(matches!(failed, WalError::Poisoned(_)), "{failed}");
         drop(opened);
         disk.work_again();
-        // The cache still has it, and whoever opens the log counts on it.
+        // The page cache still has it, so recovery finds it.
         let found = open(&format).groups[&group].last_index;
         disk.forget_the_cache();
         let kept = open(&format).groups[&group].last_index;

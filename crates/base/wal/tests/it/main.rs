@@ -1,4 +1,4 @@
-//! Proves that a log gives back what was made durable, after any crash, and refuses damaged files.
+//! After any crash, a log returns what was durable, and it rejects corrupt files.
 
 #![expect(
     clippy::unwrap_used,

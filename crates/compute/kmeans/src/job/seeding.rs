@@ -1,10 +1,10 @@
-//! Where the first centroids come from.
+//! Seeding: the choice of the initial centroids.
 //!
-//! k-means|| (Bahmani and others, 2012): start with one random row; a few times over, take every
-//! row with a probability proportional to its squared distance from what was taken before, k rows
-//! on average; weigh each row taken by the rows it is nearest to; and let k-means++ choose among
-//! them. A row's draw depends on the seed, the round and its number, so the choice is the same
-//! for any division of the rows.
+//! k-means|| (Bahmani et al., 2012) starts with one random row. In each of a few rounds it samples
+//! about k rows, with a probability proportional to their squared distance from the earlier
+//! candidates. It then weights each candidate by the rows nearest to it, and runs k-means++ on the
+//! candidates. A row's draw depends on the seed, the round and the row number, so the result does
+//! not depend on the partitioning.
 
 use std::path::Path;
 

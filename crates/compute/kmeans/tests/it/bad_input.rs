@@ -1,4 +1,4 @@
-//! What is wrong with an input is said with file and line.
+//! Bad input is reported with its file and line.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! Points as people and their programs save them: read as they are meant, or refused with the cause.
+//! Files as spreadsheets and other programs save them are read correctly, or refused with the
+//! cause.
 
 use std::error::Error;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Tasks that are executed once more, to compare.
+//! The determinism audit: tasks that are rerun and compared.
 
 use mapreduce_core::{
     Config, Digest, Event, Failure, FromWorker, How, JobError, Outcome, Purpose, Report, Stage,

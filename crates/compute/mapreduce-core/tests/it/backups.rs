@@ -1,4 +1,4 @@
-//! Copies of what would take much longer than a fresh start.
+//! Speculative execution of stragglers.
 
 use std::time::Duration;
 

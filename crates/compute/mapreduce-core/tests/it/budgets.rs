@@ -1,4 +1,4 @@
-//! How often something may fail before the job does, and what it says then.
+//! Failure budgets, and the errors for exceeding them.
 
 use std::collections::BTreeSet;
 

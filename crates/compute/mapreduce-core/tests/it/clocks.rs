@@ -1,4 +1,4 @@
-//! Every patience of a job ends at its time, and not a moment before.
+//! Every timeout of a job fires at its deadline, and not before.
 
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ fn a_job_ends_at_its_deadline_or_without_workers() {
     };
     let mut bench = Bench::new(config);
     bench.wait(60 * SECOND - MS);
-    // Somebody comes just in time, and leaves.
+    // A worker registers just in time, and leaves.
     bench.register(1, 1);
     bench.job.on_disconnected(bench.now, WorkerId(1));
     bench.wait(30 * SECOND);
@@ -131,7 +131,7 @@ fn a_worker_that_fails_again_and_again_is_spared_for_a_while() {
         bench.say(1, FromWorker::Failed { attempt, failure });
     }
     assert_eq!(bench.state(1), "benched");
-    // Nobody else is there.
+    // There is no other worker.
     let last = bench.assigned();
     assert_eq!(last.len(), 1);
     bench.wait(30 * SECOND - MS);

@@ -1,8 +1,8 @@
-//! Drawn jobs end, add up, and stay as they are until somebody changes the core on purpose. Then
-//! `cargo xtask bless -p mapreduce-core` writes down what they are now.
+//! Randomized jobs end with a consistent receipt, and match their golden fingerprints. After an
+//! intended change, `cargo xtask bless -p mapreduce-core` records them again.
 //!
-//! Workers do their work, fail, complain, leave and come back, and coordinators follow each
-//! other, all in an order that is drawn.
+//! Workers finish tasks, fail, report failed fetches, leave and return, and coordinators take over,
+//! all in a seeded order.
 
 use core::fmt::Write as _;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,7 +32,7 @@ struct World {
     now: Instant,
     job: Job,
     journal: Vec<Batch>,
-    /// A batch that is on its way.
+    /// The batch in flight.
     writing: Option<(u64, Batch)>,
     hands: BTreeMap<WorkerId, Hand>,
     /// Of all that the job did.
@@ -129,7 +129,7 @@ impl World {
         self.settle();
     }
 
-    /// Another coordinator reads the journal; what was on its way is in it or isn't.
+    /// Another coordinator reads the journal, with or without the batch that was in flight.
     fn take_over(&mut self) {
         if self.prng.chance(1, 2) {
             self.write();

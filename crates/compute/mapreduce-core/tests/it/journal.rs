@@ -1,4 +1,4 @@
-//! How much of the journal is written at once.
+//! The batching of journal records.
 
 use mapreduce_core::{
     Action, Assignment, Config, Digest, FromWorker, Job, MapDone, Plan, Report, Tally, ToWorker,
@@ -66,7 +66,7 @@ fn a_batch_has_room_for_four_thousand_extents() {
             let (attempt, report) = (order.attempt, Report::Map(done));
             job.on_message(NOW, WORKER, epoch, FromWorker::Finished { attempt, report });
         }
-        // The others wait while the first is on its way.
+        // The others wait while the first is in flight.
         assert_eq!(batches(&mut job), [1]);
         job.on_journaled(NOW, 1);
         assert_eq!(batches(&mut job), [together], "{reduces} {marks}");

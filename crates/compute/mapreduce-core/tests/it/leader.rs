@@ -1,4 +1,4 @@
-//! Who leads, on a key that is a variable.
+//! Leader election, on an in-memory key.
 
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ fn a_leader_that_cannot_write_gives_up_before_another_may_take_over() {
 #[test]
 fn a_write_whose_answer_was_lost_still_counts() {
     let (mut key, mut first) = (Key::default(), one(1, 0));
-    // Taking the key, and renewing it: both are done, and nobody says so.
+    // Acquiring and renewing the key both succeed, but the replies are lost.
     for millis in [0, 2_000] {
         loop {
             let ask = first.poll_ask(at(millis)).unwrap();

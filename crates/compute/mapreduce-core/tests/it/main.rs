@@ -1,5 +1,5 @@
-//! The state machine by itself: every job ends, whatever its workers say; a leader that lives
-//! is left alone.
+//! The state machine alone: every job ends, whatever its workers report, and a live leader is not
+//! deposed.
 #![expect(
     clippy::unwrap_used,
     reason = "tests: helpers are not recognised as such"

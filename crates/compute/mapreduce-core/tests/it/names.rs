@@ -1,4 +1,4 @@
-//! What things are called, in messages and in the names of files.
+//! The names of tasks and attempts, in messages and files.
 
 use mapreduce_core::{Digest, Epoch, Stage, Tally, TaskId, WorkerId};
 use serde::Deserialize as _;

@@ -1,4 +1,4 @@
-//! Who has the maps' output, who misses it, and who may leave.
+//! The locations of map output, its loss, and draining workers.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ fn an_output_is_lost_at_the_third_complaint() {
         1,
         "where reduces wait there is room for one map"
     );
-    // What it wrote anew is to be had from its new place, and counts anew.
+    // The new output is served from its new location, and its failures are counted from zero.
     bench.finish(2, &orders[0].1);
     let moved = |(_, message): &(WorkerId, ToWorker)| match message {
         ToWorker::Moved { attempt, source } => Some((*attempt, source.worker, source.map)),
@@ -66,7 +66,7 @@ fn an_output_is_lost_at_the_third_complaint() {
     let moved: Vec<_> = bench.sent.iter().filter_map(moved).collect();
     let told = |at: usize| (reduces[at].attempt, WorkerId(2), 0);
     assert_eq!(moved, [told(0), told(1)]);
-    // Whoever asks at the old place is told again.
+    // A reduce task that tries the old location is sent the new one again.
     bench.sent.clear();
     for _ in 0..3 {
         complain(&mut bench, &reduces[0]);

@@ -1,4 +1,4 @@
-//! Which worker gets what.
+//! The assignment of tasks to workers.
 
 use mapreduce_core::{Config, Failure, FromWorker};
 
@@ -45,7 +45,7 @@ fn a_worker_that_fails_too_often_comes_after_all_others() {
     bench.register(2, 3);
     let maps = bench.assigned();
     fail(&mut bench, 2, maps[0].1.attempt);
-    // Nobody else is there.
+    // There is no other worker.
     let again = bench.assigned().remove(0);
     assert_eq!(again.0, 2);
     bench.register(1, 1);

@@ -1,4 +1,4 @@
-//! What a receipt says, and that one which doesn't add up is refused.
+//! The content of receipts, and the rejection of inconsistent ones.
 
 use mapreduce_core::{
     AuditNote, Config, Digest, Outcome, Receipt, Report, Tally, TaskId, ToWorker, Verdict,

@@ -1,4 +1,4 @@
-//! Messages that cross.
+//! Reports and replies that cross in flight.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ fn quick() -> Config {
     }
 }
 
-/// A worker says that it still waits for an answer to its report while the answer is on its
-/// way: its output must stay, it is the task's result.
+/// A worker repeats its report while the reply is in flight. Its output must stay, because it is
+/// the task's result.
 #[test]
 fn a_status_that_crosses_the_commit_keeps_the_output() {
     let mut bench = Bench::new(quick());

@@ -1,4 +1,4 @@
-//! What lasts when one coordinator follows another, and who is heard by whom.
+//! Coordinator failover: what is recovered, and how old epochs are fenced.
 
 use std::time::Duration;
 
@@ -174,7 +174,7 @@ fn failures_count_under_every_coordinator() {
             if *task == TaskId::map(0))
     };
     assert!(bench.job.outcome().is_some_and(failed));
-    // Whoever comes now can go.
+    // A worker that registers now is released.
     bench.register(1, 1);
     assert_eq!(bench.sent, [(WorkerId(1), ToWorker::Close)]);
     assert_eq!(bench.job.poll_timeout(), None);

@@ -1,4 +1,4 @@
-//! What people are told of a job that runs.
+//! The status of a running job.
 
 use std::time::Duration;
 

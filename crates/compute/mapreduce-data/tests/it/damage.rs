@@ -1,4 +1,4 @@
-//! Damaged runs are typed errors that say whose they are, never a wrong result.
+//! A damaged run is a typed error that names its source, never a wrong result.
 
 use std::fs;
 use std::io::Cursor;

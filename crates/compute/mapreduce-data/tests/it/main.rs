@@ -1,5 +1,5 @@
-//! The data path as a whole: jobs give the result of a plain computation whatever the splits, the
-//! threads and the memory; damage and failures are typed errors; programs are no trouble.
+//! The data path as a whole: jobs give the result of a plain computation for any splits, threads
+//! and memory; damage and failures are typed errors; streaming programs cannot deadlock.
 #![cfg(test)]
 
 #[cfg(feature = "parquet")]

@@ -222,7 +222,7 @@ fn put(port: u16, path: &str, body: &[u8]) {
     assert!(answer.starts_with("HTTP/1.1 200"), "PUT {path}: {answer}");
 }
 
-/// The same objects in a store that somebody else wrote.
+/// The same objects in a third-party store.
 #[test]
 fn moto_gives_the_same_if_it_is_here() {
     let port = testkit::free_ports(1);

@@ -1,6 +1,6 @@
-//! A small object store on this machine that speaks what S3, Google's and Azure's do: objects are
-//! looked at, read in ranges, listed in pages, and changed. It refuses requests that don't name its
-//! key and counts the others.
+//! A minimal local object store with the dialects of S3, Google Cloud Storage and Azure: metadata,
+//! range reads, paged listings and writes. It refuses requests without its key and counts the
+//! others.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -97,7 +97,7 @@ pub(crate) fn environment(url: &str, key: &str) -> Vec<(&'static str, String)> {
         ("AZURE_STORAGE_ENDPOINT", url),
         ("AZURE_STORAGE_ACCOUNT_NAME", key),
         ("AZURE_STORAGE_ACCOUNT_KEY", "dGVzdA=="),
-        // Of other programs: nobody may take these for a store's.
+        // Variables of other programs, which must not configure a store.
         ("ENDPOINT", "http://127.0.0.1:9"),
         ("TOKEN", "of something else"),
         ("BUCKET", "another"),

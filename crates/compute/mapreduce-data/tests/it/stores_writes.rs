@@ -1,5 +1,5 @@
-//! The half of the small object store that changes objects: single puts, uploads in parts, copies,
-//! removals. Conditions are kept.
+//! The writes of the minimal object store: single puts, multipart uploads, copies and deletes, with
+//! conditions.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(crate) struct Unfinished {
     end: String,
 }
 
-/// What the header of somebody who looks at an object says of a copy to it.
+/// The copy status that a `HEAD` request reports for an object.
 pub(super) fn look(path: &str, copies: &mut Copies, objects: &mut Objects) -> String {
     let Some(copy) = copies.get_mut(path) else {
         return String::new();

@@ -1,4 +1,4 @@
-//! Programs: the protocol, failures, and pipes that must not lock up.
+//! Streaming programs: the protocol, failures, and freedom from pipe deadlocks.
 
 use std::fs;
 use std::process::Command;

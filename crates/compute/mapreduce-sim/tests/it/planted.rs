@@ -1,5 +1,4 @@
-//! Bugs on purpose: each is found within a stated number of seeds, and by the checker that is
-//! there for it.
+//! Planted bugs: each is found within a stated number of seeds, by its intended checker.
 
 use mapreduce_core::PlantedBug;
 use mapreduce_sim::{Scenario, run_with};

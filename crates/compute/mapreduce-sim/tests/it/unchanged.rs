@@ -1,5 +1,5 @@
-//! Drawn runs stay as they are, event by event, until somebody changes the protocol on purpose. Then
-//! `cargo xtask bless -p mapreduce-sim` writes down what they are now.
+//! Golden runs: seeded runs stay the same, event by event. After an intended change of the
+//! protocol, `cargo xtask bless -p mapreduce-sim` records them again.
 
 use core::fmt::Write as _;
 

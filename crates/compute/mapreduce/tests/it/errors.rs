@@ -1,4 +1,4 @@
-//! What goes wrong by the user's fault, and what is said about it.
+//! User errors, and their messages.
 
 use std::fs;
 

@@ -173,7 +173,7 @@ fn child(parent: u32, word: &str) -> String {
     found.expect("the process runs")
 }
 
-/// One value of the store can't hold it; whoever else uses the coordinator must not notice.
+/// It exceeds the store's value limit. The coordinator's other clients must not be affected.
 #[test]
 fn a_job_with_too_many_splits_is_refused_and_ends_nothing_else() {
     let lab = Lab::new(1);

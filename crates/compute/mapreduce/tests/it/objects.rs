@@ -1,4 +1,4 @@
-//! Output in an object store: the same commit as in a directory, whoever dies and whatever arrives late.
+//! Output in an object store commits as in a directory, despite crashes and late uploads.
 
 use std::fs;
 use std::sync::atomic::{AtomicU32, Ordering};

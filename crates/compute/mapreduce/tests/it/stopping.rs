@@ -1,4 +1,4 @@
-//! `run` that is asked to stop, and what it leaves when nobody asked.
+//! Interrupting `run`, and cleaning up after one that was killed.
 
 use std::process::{Child, Stdio};
 

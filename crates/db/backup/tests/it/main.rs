@@ -1,4 +1,4 @@
-//! A backup comes back as it was, and any change of its bytes is found and its place is named.
+//! A backup round-trips, and any corruption is detected and located.
 
 #![expect(clippy::unwrap_used, reason = "a test may stop at the first surprise")]
 #![expect(clippy::cast_possible_truncation, reason = "any bytes will do")]

@@ -1,4 +1,4 @@
-//! Answers to requests with a name are records like others, however lately they were written.
+//! Saved replies of idempotent requests are ordinary records, however recently they were written.
 
 use std::collections::BTreeMap;
 

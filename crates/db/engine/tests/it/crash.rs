@@ -1,4 +1,4 @@
-//! Death at any moment: the log brings back exactly what was there.
+//! A crash at any moment: replaying the log restores exactly the same state.
 //!
 //! A child process (this test binary again, told so by an environment variable) applies
 //! the entries that a seed gives, with checkpoints, snapshots installed and everything
@@ -84,7 +84,7 @@ fn die_once(dir: &Path, seed: u64, prng: &mut Prng) -> u64 {
         persisted = index.parse().unwrap();
         seen += 1;
         if seen == persists {
-            // Not at once, so that the next checkpoint may be under way.
+            // Not at once, so that the next checkpoint may be in progress.
             std::thread::sleep(std::time::Duration::from_micros(prng.below(20_000)));
             break;
         }

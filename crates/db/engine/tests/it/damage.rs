@@ -1,4 +1,4 @@
-//! Directories that are not what they should be: a clear refusal, never a guess.
+//! Corrupt or foreign directories are refused with a clear error.
 
 use std::error::Error;
 use std::fs;
@@ -171,7 +171,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// A flipped bit in a table is found, or it was in bytes that nobody reads.
+/// A flipped bit in a table is detected, unless it is in bytes that are never read.
 #[test]
 fn flipped_bits_are_refused_or_harmless() {
     let dir = temporary();

@@ -1,4 +1,4 @@
-//! Snapshots of the moment at which several groups stand still, and the one that is made of them.
+//! Snapshots of several groups at a write barrier, and merging them into one.
 
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering};

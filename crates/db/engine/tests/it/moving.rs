@@ -1,4 +1,5 @@
-//! Slots that leave: all of their records are sent, and every replica drops the same ones, wherever it keeps them.
+//! Slot migration: all records of a slot are sent, and every replica drops the same ones, in memory
+//! and on disk.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -76,7 +76,7 @@ enum Answer {
     Array(Vec<Self>),
 }
 
-/// What a front door would answer.
+/// The reply that a frontend would send.
 fn answer_of(reply: Reply, name: &str) -> Answer {
     match (reply, name) {
         (Reply::Ok, "SETNX") => Answer::Integer(1),

@@ -1,4 +1,4 @@
-//! Reads, operators, and leaders that make way.
+//! Reads, operator requests and leadership transfers.
 
 use group_core::{AdminError, ExecuteError, ReadError};
 use raft::{LeasePolicy, MembershipChange};

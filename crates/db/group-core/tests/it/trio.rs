@@ -1,4 +1,4 @@
-//! Three groups, and hosts that write down what they are told.
+//! Three replicas, on hosts that record their calls.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -141,7 +141,7 @@ pub(crate) struct Trio {
     pub(crate) groups: [Group<Notebook>; 3],
     pub(crate) shown: [Publication; 3],
     pub(crate) now: Instant,
-    /// Who hears nobody, and isn't heard.
+    /// The partitioned node.
     pub(crate) away: Option<usize>,
 }
 

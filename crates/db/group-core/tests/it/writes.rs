@@ -189,7 +189,7 @@ fn a_tick_is_proposed_when_a_deadline_has_come_and_only_then() {
     assert_eq!(trio.groups[0].host.applied_time().now_ms(), deadline);
 }
 
-/// A tick that was cut off still counted as under way, until the log had grown to its place again.
+/// Regression: a truncated tick counted as in flight until the log reached its index again.
 #[test]
 fn a_tick_of_an_earlier_term_blocks_no_later_one() {
     let mut trio = Trio::new(Config {

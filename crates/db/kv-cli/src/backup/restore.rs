@@ -1,8 +1,7 @@
-//! `kontiki restore`: a backup into an empty cluster, all of it or nothing.
+//! `kontiki restore`: restores a backup into an empty cluster, atomically.
 //!
-//! The backup is read twice: first to its end, because nothing may be begun with a damaged one; then
-//! its records go into the log, a few chunks at once. Every step may be repeated, so nodes may fail
-//! meanwhile.
+//! The backup is read twice: first to verify all of it, then to propose its records, a few chunks
+//! at a time. Every step is idempotent, so nodes may fail meanwhile.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};

@@ -1,4 +1,4 @@
-//! `kontiki cluster zones`: where leaders should be, and what a write waits for.
+//! `kontiki cluster zones`: leader placement and cross-zone commits.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Backups: a stream out of the cluster, steps into it.
+//! The client's calls for backup and restore.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Locks: the calls, each of which can be repeated at any node.
+//! The client's lock calls. Each is idempotent, and can be retried at any node.
 
 use core::future::Future;
 use core::time::Duration;

@@ -1,4 +1,4 @@
-//! Users: who they are, and what they may do.
+//! The client's calls that manage users and their permissions.
 
 use bytes::Bytes;
 use kv_proto::accounts::v1 as pb;

@@ -1,4 +1,4 @@
-//! Watching: one stream of changes, whichever nodes tell it.
+//! Watches: one stream of changes that resumes at another node after a failure.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Batches: how many commands and bytes, and where they end.
+//! Batches: their limits on commands and bytes, and their framing.
 
 use bytes::{BufMut as _, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules, take_payload_header};

@@ -1,4 +1,4 @@
-//! Limits are promises: what one version stored, the next must take.
+//! Limits never shrink: what one version stored, the next must accept.
 
 use kv_core::limits::{
     BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, COMMAND_KEYS_MAX, FLOAT_TEXT_BYTES_MAX, KEY_BYTES_MAX,

@@ -1,4 +1,4 @@
-//! What those who watch are told, and what is noted for whoever copies slots.
+//! The changes that watches receive, and those recorded for slot migration.
 
 use kv_core::shards::ShiftStep;
 use kv_core::{

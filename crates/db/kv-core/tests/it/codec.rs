@@ -1,4 +1,4 @@
-//! Bytes in and out.
+//! The encoding of commands and replies.
 
 use bytes::{Bytes, BytesMut};
 use kv_core::limits::{BATCH_COMMANDS_MAX, COMMAND_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};

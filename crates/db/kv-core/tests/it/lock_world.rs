@@ -1,6 +1,6 @@
-//! Locks in the world of `wrong_clocks`: holders freeze and die, their messages come late, leaders change,
-//! clocks leap, nodes are given another one's state. Each holder reads a counter, thinks, and writes one more:
-//! if two of them ever get in each other's way, a count is lost.
+//! Locks in the world of `wrong_clocks`: holders pause and die, messages are delayed, leaders
+//! change, clocks jump, and nodes install snapshots. Each holder reads a counter, pauses, and
+//! writes the increment: if mutual exclusion fails, an increment is lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,7 +32,7 @@ struct Judge {
     last: (u64, u64),
     /// Until when the present holder was promised the lock, by the world's time.
     promised_until_ms: u64,
-    /// What each owner who waits was told: its number, when its patience ends, how long it will hold.
+    /// Each waiter's ticket number, wait deadline and time to live.
     tickets: BTreeMap<Vec<u8>, (u64, u64, u64)>,
     next_ticket: u64,
     last_ticket: u64,
@@ -107,7 +107,7 @@ impl Judge {
         Ok(replies.pop())
     }
 
-    /// Somebody who waited has the lock now.
+    /// The lock has passed to a waiter.
     fn passed(&mut self, now_ms: u64, passed: &Passed) -> Result<(), String> {
         let (number, until_ms, ttl_ms) = self.tickets[&*passed.owner];
         if now_ms > until_ms + SLACK_MS {
@@ -163,7 +163,7 @@ impl Judge {
         let before = world.log.len();
         world.propose(&batch);
         if world.log.len() == before {
-            // Nobody leads: the message is lost.
+            // There is no leader: the message is lost.
             return Ok(());
         }
         if let (Ask::Release { token }, Some(held)) = (message.ask, self.machine.lock(name))
@@ -251,7 +251,7 @@ impl Client {
         }
     }
 
-    /// Begins again as somebody else.
+    /// Restarts as a new owner.
     fn leave(&mut self) {
         self.phase = Phase::Idle;
         self.owner.push(b'+');

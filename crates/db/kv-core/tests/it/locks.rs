@@ -1,4 +1,4 @@
-//! Locks: whose turn it is, and what a token is worth.
+//! Locks: the order of waiters, and fencing tokens.
 
 use bytes::BytesMut;
 use kv_core::limits::{LOCK_OWNER_BYTES_MAX, LOCK_WAITERS_MAX, LOCKS_BYTES_MAX};
@@ -144,7 +144,7 @@ fn a_write_takes_effect_only_while_its_lock_is_held() {
         [world.write(0), world.write(old + 1)],
         [unknown.clone(), unknown]
     );
-    // Its time is over and nobody else wants it: whoever sees it free may rely on that.
+    // It has expired and has no waiter: a client that sees it free may rely on that.
     world.now_ms = 10_000;
     let refused = |current| Reply::Error(ReplyError::Fenced { current });
     assert_eq!(world.write(old), refused(0));

@@ -1,6 +1,5 @@
-//! What every command means, step by step and readable; that the codec takes back
-//! what it gave and nothing else; that expiry depends on the log alone, and on no
-//! clock that somebody can set.
+//! The semantics of every command; the codec round-trips and rejects everything else; expiry
+//! depends on the log alone, not on any wall clock.
 
 #![expect(clippy::unwrap_used, reason = "a test may stop at the first surprise")]
 

@@ -1,4 +1,4 @@
-//! Requests that are repeated, and keys that live twice.
+//! Idempotent requests, and the versions of recreated keys.
 
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules};
@@ -102,7 +102,7 @@ fn a_repeated_request_gets_its_first_answer() {
     assert_eq!(world.once("set", 0, set.clone()), Reply::Nil);
     world.delete("n");
     assert_eq!(world.once("set", 0, set), Reply::Nil);
-    // Nobody sees the answers.
+    // Saved replies are not visible as keys.
     assert_eq!(world.apply(&Command::Count), Reply::Integer(0));
     assert_eq!(world.table.answers().0, 3);
     // They end with the replicated time.

@@ -1,5 +1,5 @@
-//! A backup is there whole or not at all, whoever repeats or forgets a step; versions and what was left
-//! of deadlines stay.
+//! A restore is atomic, even if steps are repeated or missing, and keeps versions and remaining
+//! times to live.
 
 use bytes::BytesMut;
 use kv_core::codec::check_records;

@@ -473,8 +473,8 @@ fn time_never_runs_backwards_when_leaders_change() {
     );
 }
 
-/// Replicas that get the same entries have the same records, however often they
-/// stopped, and whether or not anybody asked for replies.
+/// Replicas that apply the same entries have the same records, however often they restarted, and
+/// whether or not replies were requested.
 #[test]
 fn expiry_depends_on_the_log_alone() {
     let mut prng = stdx::Prng::from_seed(11);

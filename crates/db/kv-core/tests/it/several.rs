@@ -1,4 +1,4 @@
-//! What several groups do together: stand still at one moment, be one backup, and become what a backup was.
+//! Steps that involve all groups: the write barrier, backup and restore.
 
 use bytes::BytesMut;
 use kv_core::restore::IDLE_MS;
@@ -174,7 +174,7 @@ fn what_several_groups_know_becomes_the_state_of_one() {
         .collect();
     assert_eq!(left, [b"users"]);
     assert_eq!(united.without_system().system().revision(), 0);
-    // Without any of those that are left nobody ever wrote one.
+    // If no group has a record that is kept, the revision is 0.
     let (united, _) = StateMachine::unite(&[&Group::new().machine]).unwrap();
     assert_eq!(united.system().revision(), 0);
 }
@@ -238,7 +238,7 @@ fn a_group_among_several_shows_its_part_when_it_is_told_to() {
     assert_eq!(group.machine.refusal(&get), Some(ReplyError::Elsewhere));
     assert_eq!(group.machine.sealed_restore(), Some((1, 1)));
     assert!(group.machine.is_handing_over());
-    // Nobody gives it up but who decides, however long that takes.
+    // Only the deciding group can abort it, however long that takes.
     group.now_ms += 2 * IDLE_MS;
     assert_eq!(group.restore(2, join), Reply::Nil);
     assert_eq!(group.restore(1, RestoreStep::End { count: 1 }), Reply::Ok);

@@ -1,4 +1,4 @@
-//! Slots that come and go, and commands in several parts, as each group's state machine sees them.
+//! Slot migration and two-phase commit, as each group's state machine sees them.
 
 use bytes::BytesMut;
 use kv_core::limits::{PARTS_BYTES_MAX, VALUE_BYTES_MAX};
@@ -216,7 +216,7 @@ fn only_a_new_group_begins_without_slots_and_only_once() {
 #[test]
 fn who_looks_at_all_keys_waits_until_none_comes_or_goes() {
     let (mut one, mut two) = (Group::new(), Group::founded(0));
-    // Whether they wait, and whether slots are served by nobody.
+    // Whether writes wait, and whether any slots are unserved.
     let look = |group: &Group| {
         let commands = [Command::Count, Command::List(ListQuery::default())];
         let [count, list] = commands.map(|command| group.machine.refusal(&command));

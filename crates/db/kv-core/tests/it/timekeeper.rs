@@ -1,4 +1,4 @@
-//! What a node makes of the clocks that it hears of, report by report.
+//! A node's estimate of cluster time from its peers' clock reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

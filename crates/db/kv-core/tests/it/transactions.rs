@@ -1,4 +1,4 @@
-//! Several commands as one.
+//! Transactions within one group.
 
 use bytes::{Bytes, BytesMut};
 use kv_core::limits::{ANSWER_BYTES_MAX, VALUE_BYTES_MAX};

@@ -1,9 +1,9 @@
-//! A small world of nodes whose clocks are set to anything, before and after elections and
-//! restarts: what ends by itself ends when it should, by the time of the world.
+//! A simulation of nodes whose wall clocks are set arbitrarily, across elections and restarts:
+//! every deadline expires on time, by the true clock.
 //!
-//! What Raft does is taken as given: entries are committed one after the other, every node applies
-//! them a little later, and a leader has been connected to a majority before it leads. The time, its
-//! stamps and the tables are the product's own.
+//! Raft is abstracted: entries commit in order, every node applies them a little later, and a
+//! leader has been connected to a majority before it leads. The timekeeping, timestamps and tables
+//! are production code.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -70,7 +70,7 @@ pub(crate) struct World {
     promises: BTreeMap<Vec<u8>, Promise>,
     elections: u64,
     leaderless_ms: u64,
-    /// How often everybody was down together.
+    /// The number of restarts of the whole cluster.
     stops: u64,
 }
 
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// Whoever applies the whole log has the same.
+    /// A replica that applies the whole log has the same state.
     pub(crate) fn assert_agreement(&mut self, machine: &StateMachine, table: &MapTable) {
         for node in &mut self.nodes {
             node.apply(self.now_ms, &self.log);
@@ -330,7 +330,8 @@ impl World {
             for (key, promise) in &self.promises {
                 let passed_ms = self.now_ms - promise.set_ms;
                 let lives = node.table.0.contains_key(key);
-                // A stop of everybody is told by clocks that may differ from the calendar.
+                // The downtime of the whole cluster is measured by clocks that may differ from the
+                // calendar.
                 let stops = self.stops - promise.stops;
                 let early_ms = SLACK_MS + stops * CALENDAR_ERROR_MS.unsigned_abs();
                 let context = || format!("{promise:?} {key:?} at {} of {self:#?}", node.id);

@@ -1,4 +1,4 @@
-//! A location as a person writes it.
+//! Parses a store's location: a directory, or the addresses of a cluster.
 
 use core::fmt;
 use core::str::FromStr;

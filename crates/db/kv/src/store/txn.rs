@@ -1,4 +1,4 @@
-//! Transactions: conditions, then writes and reads of several keys, all at one moment.
+//! Atomic transactions: comparisons, then writes and reads of several keys.
 
 use bytes::Bytes;
 use kv_proto::kv::v1 as pb;

@@ -1,5 +1,6 @@
-//! MIT 6.5840, lab 2, the key/value server: clients whose connections break between a write and its answer. Each write
-//! takes effect once, all answers fit one order, and clients cost the server next to nothing.
+//! MIT 6.5840, lab 2, the key/value server: connections break between a write and its reply. Each
+//! write takes effect once, the history is linearizable, and the server keeps almost no state per
+//! client.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -126,7 +127,7 @@ impl Lab {
     }
 }
 
-/// Three rounds of a second in which everybody writes, appends and reads.
+/// Three rounds of a second in which all clients write, append and read.
 async fn rounds(clerks: u64, reliable: bool) {
     let lab = Lab::open(clerks, reliable).await;
     for round in 0..ROUNDS {

@@ -1,4 +1,4 @@
-//! Nodes whose time of day is wrong: nothing ends early or late for it, and who is wrong is named.
+//! Nodes with wrong wall clocks: nothing expires early or late, and the status names the node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ async fn exists(handle: &Handle, key: &str) -> bool {
 async fn gone(handle: &Handle, key: &str) {
     within(key, async {
         while exists(handle, key).await {
-            // Nobody tells when a key has expired; the deadline is what bounds this.
+            // No event reports the expiry; the deadline bounds this loop.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     })

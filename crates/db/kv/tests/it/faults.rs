@@ -1,5 +1,5 @@
-//! Disks that are full, that fail, that hang; and threads that panic. Nothing acknowledged is lost,
-//! what is refused says why, and the other nodes go on.
+//! Full, failing and hanging disks, and panicking threads. No acknowledged write is lost, refusals
+//! give their reason, and the other nodes keep serving.
 
 mod child;
 mod small_disk;

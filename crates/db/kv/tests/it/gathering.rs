@@ -1,4 +1,4 @@
-//! Commands gather while an entry is on its way, but not for ever.
+//! Commands are batched while an entry is in flight, for a bounded time.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use stdx::{LogIndex, NodeId};
 
 use crate::cluster::{TestCluster, n, put, within};
 
-/// A leader whose entries are not committed as long as nobody else runs, and its last index.
+/// A leader that cannot commit because its followers are down, and its last index.
 async fn leader_alone(entry_delay: fn(&mut Config)) -> (TestCluster, NodeId, LogIndex) {
     let mut cluster = TestCluster::new(3);
     cluster.tune = entry_delay;
@@ -29,7 +29,7 @@ async fn leader_alone(entry_delay: fn(&mut Config)) -> (TestCluster, NodeId, Log
     (cluster, leader, last)
 }
 
-/// Long enough to be no leader's concern in a test: nobody else is there to elect.
+/// Timeouts long enough that a leader without followers does not step down during a test.
 fn long_timeouts(config: &mut Config) {
     config.raft.election_timeout_min = Duration::from_secs(5);
     config.raft.election_timeout_max = Duration::from_secs(6);
@@ -85,7 +85,7 @@ async fn commands_do_not_wait_longer_than_they_may() {
             handle.database().execute(put(key, "value")).await
         }));
         last = last.next();
-        // Nothing is committed, and yet the next one is on its way.
+        // Nothing is committed, and yet the next entry is proposed.
         cluster
             .until("an entry", |all| all.iter().any(|it| it.last_index == last))
             .await;

@@ -1,4 +1,4 @@
-//! How leaders serve reads by themselves, on real nodes with real clocks.
+//! Lease reads at leaders, on real nodes with real clocks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -102,7 +102,7 @@ async fn with_the_lease_in_the_log_a_new_leader_serves_reads_before_it_acknowled
 async fn writes_wait_while_a_new_leader_waits_an_old_lease_out() {
     let policy = LeasePolicy::WaitOut(lease(3_000));
     let (mut cluster, leader) = under(policy, |_| {}).await;
-    // Only a lease that somebody was told of has to be waited for.
+    // A successor waits only for a lease that a follower has recorded.
     cluster
         .until("a lease", |it| it.iter().any(|status| status.has_lease))
         .await;

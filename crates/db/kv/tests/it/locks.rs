@@ -1,4 +1,4 @@
-//! Locks over every frontend: one holder at a time, whatever the network, the leaders and the clients do.
+//! Locks over every frontend: mutual exclusion despite network faults, failovers and dying clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn client(address: SocketAddr) -> Client {
     Client::new(&Options::new([address.to_string()])).unwrap()
 }
 
-/// As the course's clients: whoever has the lock finds the key empty, writes its own name, and finds that
+/// As the course's clients: the holder finds the key empty, writes its own name, and reads it back
 /// 10 ms later.
 async fn take_turns(client: Client, id: usize, until: Instant, turns: Arc<AtomicU64>) {
     let name = id.to_string();
@@ -165,7 +165,7 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
     let after = taken.saturating_duration_since(freed);
     assert!(after < Duration::from_secs(2), "after {after:?}");
 
-    // The lock outlives leaders, and a restart of everybody.
+    // The lock outlives leaders, and a restart of all nodes.
     drop(leading);
     cluster.kill(leader);
     let name = b"l";
@@ -280,7 +280,7 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
         "{status:?}"
     );
 
-    // A client that has gone away keeps nobody waiting for long.
+    // A waiter that has disconnected does not block the others for long.
     let held = raw.acquire(wanted("a", 60_000, 0)).await.unwrap();
     let token = held.into_inner().token;
     let mut gone = raw.clone();

@@ -1,5 +1,5 @@
-//! A bad network between a client and a node: what is sent takes up to 26 ms, as in the courses' simulated
-//! one, and now and then the connection breaks, before a request has arrived or behind it.
+//! A lossy proxy between a client and a node. It delays data by up to 26 ms, like the courses'
+//! simulated network, and sometimes breaks the connection before or after a request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ impl Drop for Lossy {
     }
 }
 
-/// Passes bytes on until somebody closes, or the connection breaks: then true.
+/// Relays bytes until either side closes, or the connection is broken: then it returns true.
 async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, seed: u64) -> bool {
     let mut prng = Prng::from_seed(seed);
     let mut bytes = vec![0; 64 << 10];

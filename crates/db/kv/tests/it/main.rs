@@ -1,5 +1,5 @@
-//! Nodes with real files and real connections, in one process: what a single node keeps over a
-//! restart, what three of them keep when one is lost, and what the frontends answer.
+//! Nodes with real files and connections, in one process: durability across restarts, replication
+//! across failures, and the frontends' replies.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

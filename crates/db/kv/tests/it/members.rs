@@ -1,4 +1,4 @@
-//! Nodes that come and go.
+//! Membership changes.
 
 use std::time::Duration;
 

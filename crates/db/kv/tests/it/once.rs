@@ -1,5 +1,5 @@
-//! Requests that are sent again because nobody knows what became of them: each takes effect once, and
-//! the first answer comes again.
+//! Idempotent requests that are retried after an unknown outcome: each takes effect once, and
+//! returns its first reply.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -209,7 +209,7 @@ fn frames(bytes: &[u8], mut at: usize) -> Vec<(usize, u8, u8)> {
     found
 }
 
-/// What a client sent that nobody answered, without what it sent when it gave up.
+/// Captures a client's unanswered request, without what it sent when it gave up.
 async fn held_back(mut client: TcpStream) -> Vec<u8> {
     const PREFACE_BYTES: usize = 24;
     const RST_STREAM: u8 = 3;

@@ -1,4 +1,4 @@
-//! People of a service, in a store of its own.
+//! The accounts of a service, in its own store.
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ async fn a_refresh_token_is_good_once_and_its_thief_ends_the_session() {
     let third = people.refresh(&first.refresh_token).await.unwrap();
     people.who(&third.access_token).await.unwrap();
     assert!(is_signed_out(&people.who(&first.access_token).await));
-    // But two refreshes later it is somebody else's.
+    // But two refreshes later, its use counts as theft.
     let fourth = people.refresh(&third.refresh_token).await.unwrap();
     assert!(is_signed_out(&people.refresh(&second.refresh_token).await));
     assert!(is_signed_out(&people.refresh(&fourth.refresh_token).await));
@@ -102,7 +102,7 @@ async fn a_new_password_ends_what_was_begun_with_the_old_one() {
     assert_eq!(people.who(&session.access_token).await.unwrap(), demoted);
     assert!(people.remove("ANN").await.unwrap());
     assert!(!people.remove("ann").await.unwrap());
-    // Whoever has the name next is somebody else.
+    // A later account with that name is a different person.
     people.create("ann", "new", &[]).await.unwrap();
     assert!(is_signed_out(&people.refresh(&session.refresh_token).await));
     store.close().await.unwrap();

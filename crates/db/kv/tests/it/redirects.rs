@@ -1,4 +1,4 @@
-//! Clients for clusters that hear from each node who else has their keys.
+//! Cluster-aware clients: each node reports the leader of every slot.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -93,11 +93,12 @@ async fn a_node_sends_clients_where_their_keys_went() {
             }
         })
         .await;
-        // Whoever is named has heard it, too.
+        // The named node knows that it leads.
         assert_eq!(clients.named_by(leader, key).await, leader);
         assert!(clients.set(leader, key).await.is_ok());
     }
-    // A slot on its way is served wherever a client asks. This one never arrives: its new group has no node that runs.
+    // A migrating slot is served at any node. This migration never ends: the target group has no
+    // running node.
     cluster.shut_down(n(3)).await;
     let leaving = handle
         .admin()

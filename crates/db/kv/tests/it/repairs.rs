@@ -1,4 +1,4 @@
-//! Nodes that can't read their own files.
+//! Nodes that resync from their peers after finding corrupt files.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! What one client sees while another one writes: all of a transaction or nothing, and in a pipeline
-//! exactly what stands before.
+//! Isolation between clients: a transaction is visible entirely or not at all, and a pipelined read
+//! sees exactly the writes before it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

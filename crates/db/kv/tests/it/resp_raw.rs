@@ -100,7 +100,7 @@ async fn malformed_input_gets_the_words_of_redis_and_a_closed_connection() {
             "SET a 1\r\n*x\r\nGET a\r\n".to_owned(),
             r"+OK\r\n-ERR Protocol error: invalid multibulk length\r\n",
         ),
-        // A browser in the hands of somebody else.
+        // A cross-protocol request from a browser.
         (
             "POST / HTTP/1.1\r\nHost: x\r\n\r\nSET a 2\r\n".to_owned(),
             "",

@@ -1,4 +1,5 @@
-//! Backups of several groups: one moment, whatever moves; and clusters that are made of them, whole or not at all.
+//! Backups of several groups are one point in time, also during migrations, and restores are
+//! atomic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -274,7 +275,8 @@ async fn a_restore_into_several_groups_that_is_given_up_leaves_nothing() {
     settled(&handle).await;
 }
 
-/// Whoever drives it may fail when all groups are sealed: their leaders find out that nothing was decided.
+/// The node that drives a restore may fail after all groups are sealed: their leaders find that
+/// nothing was decided.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_abandoned_restore_is_undone_by_the_groups() {
     let served = Served::start(1, 1).await;
@@ -285,7 +287,7 @@ async fn an_abandoned_restore_is_undone_by_the_groups() {
     let backup = back_up(client).await;
     assert_eq!(run(&handle, &Command::Clear).await, Reply::Ok);
     backup.begin(client, 1).await;
-    // Sealed with a number of records that is wrong, which nobody hears.
+    // Sealed with a wrong record count; the reply is ignored.
     let end = RestoreStep::End(1_000);
     let expected = (RestoreOutcome::Incomplete, backup.count);
     assert_eq!(step(client, 1, end).await, expected);

@@ -1,4 +1,5 @@
-//! Group 0, which keeps the configurations: it begins with the first change, and goes where the cluster goes.
+//! Group 0, the controller: it is created by the first configuration change, and follows the
+//! cluster's membership.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Commands in several groups that are repeated, or whose node fails.
+//! Cross-shard transactions that are retried, or whose coordinator fails.
 
 use kv::node::Handle;
 use kv::shards::Configuration;

@@ -1,4 +1,4 @@
-//! Whoever asks any node hears how far slots are, and how much went.
+//! Every node reports the progress of a slot migration.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ async fn every_node_tells_how_far_slots_are_and_what_went() {
     )
     .await;
     let number = begun.unwrap().number;
-    // The group that gets them is down: all have yet to go, and everybody knows how much that is.
+    // The target group is down: all slots have yet to migrate, and every node knows their size.
     for id in [1, 2] {
         let handle = cluster.handle(n(id));
         told(&handle, |it| {

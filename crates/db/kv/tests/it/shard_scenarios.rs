@@ -62,7 +62,7 @@ async fn test_init_query_5a() {
     assert_eq!(first.held_by(group(1)).len(), 16_384);
 }
 
-/// And `TestProgressShutdown5A`: who is alive serves, whoever else is down.
+/// And `TestProgressShutdown5A`: a live group serves, whichever others are down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn test_static_shards_5a() {
     let mut cluster = two_groups_apart().await;
@@ -325,7 +325,7 @@ async fn a_group_changes_its_nodes_while_it_serves() {
     stop.store(true, Ordering::Relaxed);
     let (written, longest) = writes.await.unwrap();
     assert!(longest < Duration::from_secs(5), "one took {longest:?}");
-    // Nobody needs the others any more, and they keep nothing but a few words.
+    // The other groups are no longer needed, and keep only a little metadata.
     for id in [1, 2] {
         let dir = cluster.data_dir(n(id)).join("groups/2");
         let names = || {

@@ -1,4 +1,4 @@
-//! Groups come by themselves while there is much to do, and go when there isn't. New nodes get their part of them.
+//! The number of groups follows the load, and new nodes get their share of replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ fn key(number: usize) -> String {
     format!("key-{number}")
 }
 
-/// Waits until something is so, and nothing is on its way.
+/// Waits until the condition holds and no slots are migrating.
 async fn until(
     handle: &Handle,
     what: &str,
@@ -57,7 +57,7 @@ async fn ask_on(handle: Handle, stop: Arc<AtomicBool>) {
         batch.push(&Command::Get { key });
     }
     while !stop.load(Ordering::Relaxed) {
-        // Whoever asks while a node dies may have to ask again.
+        // A request may fail while a node dies.
         drop(handle.database().execute(batch.clone()).await);
     }
 }
@@ -86,7 +86,7 @@ async fn groups_come_with_the_load_and_go_with_it() {
         clients.spawn(ask_on(cluster.handle(n(id)), Arc::clone(&stop)));
     }
     until_groups(&handle, 2).await;
-    // Whoever leads, and whatever is on its way.
+    // Whichever groups it leads, and whatever is migrating.
     cluster.kill(n(3));
     cluster.start(n(3)).await;
     let three = until_groups(&handle, 3).await;

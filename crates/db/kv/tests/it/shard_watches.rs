@@ -1,4 +1,5 @@
-//! Watches of several groups: every change of a key once and in order, whatever becomes of its slot and of nodes.
+//! Watches of several groups deliver every change of a key once and in order, across migrations and
+//! node failures.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ fn count(handle: Handle, client: usize, stop: Arc<AtomicBool>) -> JoinSet<BTreeM
             }
             let name = format!("count-{client}-{}", number % 12);
             let key = name.as_bytes();
-            // Whoever leads may die before it answers: the same request again takes effect once.
+            // The leader may die before it answers: a retry takes effect once.
             let token = format!("{client}.{number}");
             let name_of_request = RequestName {
                 bytes: token.as_bytes(),
@@ -121,7 +122,7 @@ async fn each_change_of_a_key_is_told_once_while_slots_move_and_nodes_die() {
         let slots = "0-8000".parse().unwrap();
         change_groups(&handle, |it| it.assign(&slots, group(to))).await;
     }
-    // Whoever tells may lose its group.
+    // The node that serves the watch may lose its replica.
     place(&handle, group(2), &[n(3)]).await;
     place(&handle, group(2), &[n(1), n(2), n(3)]).await;
     // Or be this one.
@@ -138,7 +139,7 @@ async fn each_change_of_a_key_is_told_once_while_slots_move_and_nodes_die() {
     let (watch, mut known) = within("the watch", watching).await.unwrap();
     assert!(wanted.values().sum::<u64>() > 100);
 
-    // Somebody else goes on where this one is.
+    // Another client resumes from this position.
     let places = watch.places();
     assert_eq!(places.len(), 3, "{places:?}");
     run(

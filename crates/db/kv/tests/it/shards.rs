@@ -1,5 +1,4 @@
-//! Several groups on the same nodes: slots move between them while clients go on, and commands on keys of several
-//! groups are whole or nothing.
+//! Several groups on the same nodes: slots migrate under load, and cross-shard commands are atomic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -191,7 +190,7 @@ pub(crate) fn transfer<'a>(from: (&'a str, u64), to: &'a str) -> Transaction<'a>
     }
 }
 
-/// Money that goes between groups is neither lost nor made, and nobody sees it on its way.
+/// Transfers between groups conserve money, and no read sees half of one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cross_shard_transaction_is_atomic_for_every_client() {
     const ACCOUNTS: u64 = 6;

@@ -1,4 +1,4 @@
-//! Reads that may be a little old: what a follower answers alone, and when it no longer does.
+//! Bounded-staleness reads: when a follower serves them locally, and when it refuses.
 
 use std::convert::Infallible;
 use std::time::Duration;

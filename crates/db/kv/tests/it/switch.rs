@@ -1,4 +1,4 @@
-//! A network between nodes in which one cable can be cut: what goes over it is lost without a word.
+//! A proxy between nodes that can partition one link, dropping its traffic silently.
 
 use std::sync::Arc;
 

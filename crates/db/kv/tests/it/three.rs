@@ -108,7 +108,7 @@ async fn write_until(handle: Handle, stop: Arc<AtomicBool>, writer: usize) -> Ve
         number += 1;
         match handle.database().execute(put(&key, "value")).await {
             Ok(_) => acknowledged.push(key),
-            // The write may be there or not; nobody was told that it is.
+            // The write may be present or not; it was never acknowledged.
             Err(ExecuteError::Unknown | ExecuteError::NoLeader { .. }) => {}
             Err(ExecuteError::ShuttingDown) => break,
             Err(error) => panic!("not a retryable error: {error}"),
@@ -228,7 +228,7 @@ async fn a_leader_that_shuts_down_hands_over_first() {
     cluster.shut_down(leader).await;
     let next = cluster.leader().await;
     let status = cluster.handle(next).monitor().status();
-    // A hand-over costs one term; an election that nobody prepared may cost more.
+    // A leadership transfer costs one term; an unplanned election may cost more.
     assert_eq!(status.term, term.next());
     assert_eq!(
         read(&cluster.handle(next), "key").await.as_deref(),

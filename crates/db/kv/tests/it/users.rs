@@ -1,4 +1,4 @@
-//! Users and their rights, over the frontends of one node and of three.
+//! Users and their permissions, over the frontends of one node and of three.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -285,7 +285,7 @@ async fn a_deposed_leader_grants_no_permissions_that_may_be_revoked() {
     within("the end of a frontend", frontend.shutdown()).await;
 }
 
-/// A client of gRPC that is somebody, or nobody.
+/// A gRPC client, with credentials or without.
 fn grpc_client(frontends: &Frontends, user: Option<(&str, &str)>) -> kv::client::Client {
     let options = kv::client::Options {
         credentials: user.map(|(name, password)| kv::client::Credentials::new(name, password)),
@@ -345,7 +345,7 @@ async fn the_same_users_call_over_grpc() {
     // A watch is told when its rights end.
     let mut watch = ann.watch("a:", None);
     watch.next().await.unwrap();
-    // Everybody may change the own password, and nothing else.
+    // A user may change its own password, and nothing else.
     let rules = |rules: &[&'static str]| rules.iter().map(|&it| it.into()).collect();
     let scope = kv::client::UserScope::Present;
     let changed = ann.set_user("ann", rules(&["resetpass", ">next"]), scope);

@@ -1,4 +1,4 @@
-//! Watches: every change in order, whichever node tells it.
+//! Watches: every change in order, from any node.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Nodes that know where they are.
+//! Zones: leader placement and cross-zone commits.
 
 use std::time::Duration;
 

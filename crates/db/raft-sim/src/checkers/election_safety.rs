@@ -1,6 +1,6 @@
-//! Election Safety: at most one leader can be elected in a given term (Ongaro and
-//! Ousterhout 2014, section 5.2 and figure 3), and how that comes about: each node votes
-//! for one candidate per term, and a leader has the votes of a quorum.
+//! Election Safety: at most one leader can be elected in a given term (Ongaro and Ousterhout 2014,
+//! section 5.2 and figure 3). Also checks its causes: each node votes for one candidate per term,
+//! and a leader has the votes of a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 

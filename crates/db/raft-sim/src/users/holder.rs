@@ -1,4 +1,4 @@
-//! Holders of a lock, who count under its protection.
+//! Lock holders, which increment a counter with their fencing token.
 
 use std::collections::BTreeMap;
 

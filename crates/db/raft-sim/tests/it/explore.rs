@@ -1,4 +1,4 @@
-//! Every order of what may happen to three cores within a few steps.
+//! Exhaustive exploration of three cores, a few steps deep.
 
 use core::time::Duration;
 

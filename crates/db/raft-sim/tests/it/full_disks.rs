@@ -1,4 +1,4 @@
-//! Disks that have room for the group's own entries and for no more.
+//! Full disks, which have room only for the group's own entries.
 
 use core::time::Duration;
 

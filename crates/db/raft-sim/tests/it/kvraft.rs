@@ -1,5 +1,5 @@
-//! MIT 6.5840, lab 4B and 4C: clients read, write, append and compare for three rounds of a second, while servers are
-//! cut off from each other and killed. Every answer must fit one order, and logs stay small.
+//! MIT 6.5840, lab 4B and 4C: clients read, write, append and compare for three rounds of a second,
+//! while servers are partitioned and killed. The history must be linearizable, and logs stay small.
 
 use core::time::Duration;
 

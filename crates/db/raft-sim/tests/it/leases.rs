@@ -1,4 +1,4 @@
-//! Leases that belong to the group: drawn runs, and bugs that must be found.
+//! Group-wide lease policies: randomized runs, and planted bugs that must be found.
 
 use core::time::Duration;
 

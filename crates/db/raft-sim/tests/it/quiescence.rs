@@ -1,4 +1,4 @@
-//! Groups that quiesce: they are silent, and nobody sleeps through a failure.
+//! Quiesced groups send nothing, and still detect every failure.
 
 use core::time::Duration;
 

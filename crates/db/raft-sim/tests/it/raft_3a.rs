@@ -26,7 +26,7 @@ fn test_re_election_3a() {
     story.disconnect(first);
     let second = story.one_leader();
     assert_ne!(first, second);
-    // The old leader comes back and disturbs nobody.
+    // The old leader returns without disrupting the group.
     let term = story.agreed_term();
     story.connect(first);
     assert_eq!(story.one_leader(), second);

@@ -1,4 +1,4 @@
-//! Drawn options and drawn faults: some seeds always, and every seed that ever failed.
+//! Swarm testing: a fixed range of seeds, and every seed that ever failed.
 
 use raft_sim::{Coverage, RunOptions, Served, Summary, run_seed};
 

@@ -1,7 +1,7 @@
-//! Drawn runs stay as they are, event by event, until somebody changes the protocol on purpose.
+//! Golden runs: seeded runs stay the same, event by event.
 //!
-//! Then `cargo xtask bless -p raft-sim` writes down what they are now; `cargo xtask sim raft --seed S` before and after the
-//! change shows what became different.
+//! After an intended change of the protocol, `cargo xtask bless -p raft-sim` records them again.
+//! `cargo xtask sim raft --seed S` before and after the change shows the difference.
 
 use core::fmt::Write as _;
 

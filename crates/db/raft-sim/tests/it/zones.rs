@@ -1,4 +1,4 @@
-//! Groups that know where their members are.
+//! Zones: leader placement, cross-zone commits and snapshot delegation.
 
 use core::time::Duration;
 

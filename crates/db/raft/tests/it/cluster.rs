@@ -41,7 +41,7 @@ pub(crate) struct Node {
     snapshots: u64,
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Flight {
     pub(crate) from: NodeId,
@@ -62,10 +62,10 @@ pub(crate) struct Cluster {
     pub(crate) events: Vec<(NodeId, Event)>,
     config: Config,
     seed: u64,
-    /// Every entry that anybody ever applied.
+    /// Every entry that any node ever applied.
     committed: BTreeMap<LogIndex, Entry>,
     pub(crate) leaders: BTreeMap<Term, NodeId>,
-    /// Of all that the nodes said, for whoever wants to compare it.
+    /// A fingerprint of all the nodes' outputs, for golden tests.
     pub(crate) print: Option<Fingerprint>,
 }
 
@@ -496,7 +496,7 @@ impl Cluster {
         timers.min()
     }
 
-    /// Lets time pass for everybody, by each one's own clock, without firing a timer.
+    /// Advances every node's clock without firing a timer.
     pub(crate) fn skip(&mut self, span: Duration) {
         self.now = self.now.after(span);
         for node in self.nodes.values_mut() {
@@ -510,8 +510,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a node campaign, once nobody is bound by a promise any more, by moving its
-    /// clock to its deadline.
+    /// Makes a node campaign, once all promises have expired, by moving its clock to its deadline.
     pub(crate) fn elect(&mut self, id: NodeId) {
         let promise = self.config.election_timeout_min;
         if self.leaders.is_empty() {

@@ -1,5 +1,4 @@
-//! The wire format: what is written is read, what is damaged is refused, and the bytes of
-//! today are the bytes of tomorrow.
+//! The wire format: messages round-trip, damaged ones are rejected, and the bytes never change.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

@@ -1,4 +1,4 @@
-//! Nodes whose drivers say that their disks are in no state to lead.
+//! Nodes whose drivers report an unhealthy disk.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Leases that belong to the group: in the log, or waited out.
+//! Group-wide lease policies: the log lease and the wait-out lease.
 
 use std::time::Duration;
 
@@ -505,7 +505,7 @@ fn with_the_true_time_alone_an_old_lease_counts_from_when_its_entry_was_made_how
         change(&mut cluster, LeasePolicy::Log(LEASE, clock));
         let made = cluster.now;
         cluster.skip(800 * MS);
-        // Nobody hears that it is committed.
+        // The acknowledgements are held back, so it does not commit.
         cluster.held.extend([(id(2), id(1)), (id(3), id(1))]);
         cluster.settle();
         let leader = succeed(&mut cluster);

@@ -1,4 +1,4 @@
-//! What a node takes in is bounded, to the last byte and the last read.
+//! The limits on proposals and reads, at their boundaries.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use raft::{
 
 use crate::cluster::{Cluster, config, id};
 
-/// A leader that hears nobody any more: nothing is committed.
+/// A leader that hears no follower: nothing is committed.
 fn alone(config: Config) -> Cluster {
     let mut cluster = Cluster::new(3, config, 1);
     cluster.elect(id(1));
@@ -138,7 +138,7 @@ fn a_learner_that_lacks_too_much_does_not_vote_yet() {
 #[test]
 fn what_depends_on_the_election_timeout_follows_it() {
     let ms = Duration::from_millis;
-    // The timeout; heartbeats, the patience with a disk, and the lease.
+    // The election timeout; the heartbeat interval, the disk stall timeout, and the lease.
     for (timeout, heartbeat, stall, lease) in [(5_000, 100, 20_000, 4_500), (200, 40, 4_000, 180)] {
         let config = Config::default().with_election_timeout(ms(timeout));
         assert_eq!(config.election_timeout_min, ms(timeout));

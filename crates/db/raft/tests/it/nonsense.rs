@@ -31,7 +31,8 @@ fn a_second_leader_of_a_term_gets_no_answer() {
     }
 }
 
-/// Whether entry 2 is committed, and its follower told on, when the first answer to it is changed on its way.
+/// Whether entry 2 is committed, and its follower reported as misbehaving, if the first reply is
+/// altered in transit.
 fn after(change: impl Fn(&mut AppendEntriesReply)) -> (bool, bool) {
     let mut cluster = Cluster::new(2, config(), 1);
     cluster.elect(id(1));

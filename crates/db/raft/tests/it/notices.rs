@@ -1,4 +1,4 @@
-//! When followers hear what is committed.
+//! When followers learn the commit index.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Snapshots that one follower gets from another: what each end takes, and what it doesn't.
+//! Snapshot delegation between followers: what each side accepts and rejects.
 
 use bytes::Bytes;
 use raft::{

@@ -1,6 +1,6 @@
-//! Random runs: proposals, reads, partitions, crashes, slow disks, lost and doubled
-//! messages, transfers, compaction and changes of members, with safety checked at every
-//! step and a time of peace at the end.
+//! Random runs: proposals, reads, partitions, crashes, slow disks, lost and duplicated messages,
+//! transfers, compaction and membership changes. Safety is checked at every step, and liveness
+//! after the faults end.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -21,12 +21,12 @@ struct Run {
     proposals: u64,
     acknowledged: Vec<String>,
     pending: BTreeMap<(NodeId, raft::Proposed), String>,
-    /// Reads under way, with what each must see at least.
+    /// Pending reads, each with the minimum index that it must see.
     reads: BTreeMap<ReadToken, LogIndex>,
     reads_started: u64,
     reads_served: u64,
     leases_used: u64,
-    /// Everything through here was acknowledged to or seen by somebody.
+    /// Everything through this index was acknowledged to a client or read by one.
     seen: LogIndex,
     /// How wrong clocks are at most.
     drift_ppm: u32,
@@ -320,7 +320,7 @@ impl Run {
         }
     }
 
-    /// A read anywhere, and a look at whoever has a lease.
+    /// A read at a random node, and a check of every node that has a lease.
     fn read(&mut self) {
         let Some(node) = self.running() else {
             return;
@@ -406,8 +406,8 @@ fn run(seed: u64, steps: u64) -> Run {
     run
 }
 
-/// What every node says, writes and waits for, until somebody changes the protocol on purpose. Then
-/// `cargo xtask bless -p raft` writes down what it is now.
+/// A golden test of every node's messages, writes and timers. After an intended change of the
+/// protocol, `cargo xtask bless -p raft` records them again.
 #[test]
 fn drawn_runs_go_as_they_went() {
     let mut page = String::new();
@@ -418,7 +418,7 @@ fn drawn_runs_go_as_they_went() {
             run.step();
             run.cluster.note_timeouts();
             if step % 50 == 0 {
-                // Time enough to elect somebody, who then has something to lose.
+                // Long enough to elect a leader, which the faults can then hit.
                 run.cluster.advance(Duration::from_secs(1));
                 run.collect();
             }

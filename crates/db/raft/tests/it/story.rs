@@ -14,7 +14,7 @@
 //! cut n1 | n2 n3                   both ways; `cut n1 > n2` one way; `heal`
 //! hold n1 > n2                     messages wait; `release`
 //! settle | deliver [n1 > n2] [k]   all messages, or the oldest ones with their contents
-//! drop n1 > n2                     what is under way there
+//! drop n1 > n2                     the messages in flight there
 //! advance 2s | skip 2s             time passes, with or without timers firing
 //! slow n1 | write n1 | fast n1     its disk hangs, finishes one write, works again
 //! crash n1 | restart n1
@@ -303,7 +303,7 @@ impl Story {
             _ => panic!("not a delivery: {what:?}"),
         };
         let mut left: usize = count.map_or(usize::MAX, |count| count.parse().unwrap());
-        // Only what is under way now, not what it sets off.
+        // Only the messages in flight now, not those that they cause.
         left = left.min(self.cluster.wire.len());
         let mut out = String::new();
         while left > 0 {

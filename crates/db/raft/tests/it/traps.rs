@@ -230,7 +230,7 @@ pub(crate) fn trap_03_members_change_only_after_an_own_commit_and_one_at_a_time(
 
 #[test]
 pub(crate) fn trap_04_members_are_in_effect_when_appended() {
-    // n1 appended "n1 alone" as a joint step, and nobody else has it: n1 needs both halves.
+    // n1 appended "n1 alone" as a joint step, and no other node has it: n1 needs both halves.
     let mut cluster = three();
     cluster.elect(id(1));
     cluster.cut_all(&[id(1)], &[id(2), id(3)]);
@@ -429,7 +429,7 @@ pub(crate) fn trap_09_pre_votes_teach_terms_and_elect_no_leader() {
     assert_eq!(asker.role(), RoleKind::PreCandidate);
     asker.on_message(now, id(2), no.into());
     assert_eq!((asker.role(), asker.term()), (RoleKind::Follower, t(5)));
-    // (c) A pre-candidate follows nobody and keeps its term and vote.
+    // (c) A pre-candidate has no leader and keeps its term and vote.
     let mut asker = node(
         &[1],
         HardState {
@@ -472,7 +472,7 @@ pub(crate) fn trap_09_an_old_leader_is_told_the_newer_term() {
 pub(crate) fn trap_10_a_leader_without_a_quorum_steps_down_and_is_silent() {
     let mut cluster = Cluster::new(5, config(), 1);
     cluster.elect(id(1));
-    // A bridge: n2 hears n1, and n1 hears nobody else.
+    // A bridge: n2 hears n1, and n1 hears only n2.
     cluster.cut_all(&[id(1)], &[id(3), id(4), id(5)]);
     cluster.advance(2_200 * MS);
     assert_ne!(cluster.raft(id(1)).role(), RoleKind::Leader);
@@ -557,7 +557,7 @@ pub(crate) fn trap_18_term_and_vote_are_written_together_before_the_vote_is_give
     );
     raft.on_persisted(now, persist.into_durable());
     assert!(raft.poll_transmit().is_some());
-    // Restarted, it doesn't vote for anybody else in that term.
+    // After a restart, it votes for no other candidate in that term.
     let mut raft = node(
         &[1],
         HardState {

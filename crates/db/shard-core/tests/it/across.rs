@@ -1,4 +1,5 @@
-//! Commands on keys of two groups mean what they mean in one, also when they are repeated after a failure at any step.
+//! Cross-shard commands give the same result as in one group, also when retried after a failure at
+//! any step.
 
 use std::pin::pin;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! What isn't used isn't written, so that older releases understand the rest.
+//! Unused fields are not written, so that older releases can read the rest.
 
 use bytes::{BufMut, BytesMut};
 use kv_core::SLOT_COUNT;

@@ -1,4 +1,4 @@
-//! What is hot moves away, little moves for little gain, and nothing swings back and forth.
+//! Load balancing: hot slots move, a small gain moves little, and nothing oscillates.
 
 use std::collections::BTreeMap;
 

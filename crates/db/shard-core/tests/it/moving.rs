@@ -1,4 +1,4 @@
-//! From who should have slots to who has them.
+//! Slot migration, from the target configuration to the actual one.
 
 use kv_core::{SLOT_COUNT, SlotSet};
 use shard_core::Configuration;
@@ -80,7 +80,7 @@ fn slots_are_spread_while_another_group_owns_or_migrates_some() {
     assert!(leaving.is_spread());
     assert_eq!(leaving.unsettled(), all());
     let (moving, id) = begin(leaving, 1);
-    // It changed its mind, but the hand-over is still under way.
+    // The target has changed again, but the migration is still in progress.
     assert!(moving.assign(&all(), group(1)).unwrap().is_spread());
     let away = moving.end_handover(id).unwrap();
     assert!(away.is_spread() && away.is_settled());
@@ -90,7 +90,7 @@ fn slots_are_spread_while_another_group_owns_or_migrates_some() {
     assert!(!moving.end_handover(id).unwrap().is_spread());
 }
 
-/// Whoever asks where slots are looks at both groups, and nobody gives it up alone.
+/// A query for slot owners checks both groups, and neither group aborts a migration alone.
 #[test]
 fn what_is_passing_is_given_up_only_by_who_made_sure() {
     let (begun, handover) = two().begin_handover(group(1), 10).unwrap();

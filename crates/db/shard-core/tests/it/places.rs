@@ -1,4 +1,4 @@
-//! Groups are spread over zones and nodes as well as can be, and no replica moves that needs not.
+//! Replica placement: even over zones and nodes, with no needless moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,7 +147,7 @@ fn a_new_node_gets_its_part_and_nothing_else_moves() {
         let [.., new] = costs(&even, &placed(&next), &Homes::new());
         let share = on_nodes.values().sum::<u64>() / (count + 1);
         assert_eq!((new as u64, next.number), (share, larger.number + 1));
-        // There is nothing to do then, and everybody comes to the same.
+        // There is nothing to do then, and every node computes the same placement.
         let again = cluster(count + 1, &placed(&next));
         assert_eq!(again.spread_nodes(&Homes::new(), None), Ok(again.clone()));
         assert_eq!(larger.spread_nodes(&Homes::new(), None), Ok(next));
@@ -211,7 +211,7 @@ fn set(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
 
 #[test]
 fn a_newcomer_is_filled_once_and_no_other_node_gets_anything() {
-    // Node 3 has too few, as somebody wanted it.
+    // Node 3 has too few, by an operator's choice.
     let before = vec![nodes([1, 2]); 6];
     let four = cluster(3, &before).with_members(&nodes(1..=4));
     assert_eq!(four.newcomers, set([4]));

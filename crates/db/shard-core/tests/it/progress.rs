@@ -1,4 +1,4 @@
-//! How much went, how much will, and how long that takes.
+//! Migration progress: bytes copied and left, and the estimated time.
 
 use core::time::Duration;
 
@@ -102,7 +102,7 @@ fn a_new_leader_continues_the_progress_and_another_change_resets_it() {
     journey.begin(at(0), before, &passing, &handover, DATA_BYTES);
     let ended = journey.arrived(at(0), begun.number, 9);
     assert_eq!((ended.slots, ended.bytes), (4_106, 4_097_000));
-    // Somebody changed the configuration meanwhile: that one has got only what came last.
+    // The configuration changed meanwhile: the new one counts only the last batch.
     let ended = journey.arrived(at(0), begun.number + 1, 9);
     assert_eq!((ended.slots, ended.bytes), (4_096, 4_096_000));
     assert_eq!((ended.number, ended.began_ms), (begun.number + 1, 9));

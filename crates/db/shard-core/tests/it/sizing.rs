@@ -1,4 +1,4 @@
-//! Groups come when all are full, go when the others have room, and then stay.
+//! Groups are added when all are busy and removed when the others have room, without oscillating.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -255,7 +255,7 @@ fn no_group_comes_that_would_be_no_help() {
     assert!(!next.wanted_of(group(3)).is_empty());
 }
 
-/// However hot a few slots are, the others are spread until nobody has too much of them.
+/// However hot a few slots are, the others are spread until no group has too many of them.
 #[test]
 fn hot_slots_dont_keep_the_others_together() {
     let mut world = World::even(50_000);

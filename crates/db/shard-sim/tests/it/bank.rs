@@ -1,4 +1,4 @@
-//! Transactions on keys of several groups, while everything fails that can.
+//! Cross-shard transactions, under all faults.
 
 use shard_sim::{Planted, Scale, Summary, run_bank};
 

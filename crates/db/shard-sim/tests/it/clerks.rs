@@ -1,4 +1,5 @@
-//! MIT 6.5840, lab 5: clients read and write the same keys while groups come and go. All their answers must fit one order.
+//! MIT 6.5840, lab 5: clients read and write the same keys while groups join and leave. The history
+//! must be linearizable.
 
 use core::time::Duration;
 

@@ -1,4 +1,5 @@
-//! MIT 6.5840, lab 5B, 5C, and 2024's controller: who changes configurations fails, is cut off, and comes back.
+//! MIT 6.5840, lab 5B, 5C, and 2024's controller: the controller fails, is partitioned, and
+//! returns.
 //!
 //! An administrator writes which group should have which slots; the leaders of groups do the rest. So the lab's controller is
 //! both of them, and the group that keeps the configurations.
@@ -268,7 +269,7 @@ fn test_multi_agree_config() {
         let leader = story.leader(CONTROLLER).ok_or("there is no leader")?;
         story.set_reach(leader, Reach::Down);
         story.run(ms(1_000))?;
-        // It is made anew from what that leader has.
+        // It is recreated from that leader's state.
         story.change(|it| Some(it.balance()))?;
         let after = story.configuration();
         let wanted = |it: &Configuration| [1, 2, 3, 4].map(|id| it.wanted_of(group(id)));

@@ -6,7 +6,8 @@ use crate::{FOUR, SOON, check, found, group, join, keys, leave, ms, read, tell, 
 
 const SEEDS: u64 = 5;
 
-/// `TestJoinLeave5B`: it doesn't end before the group is back, and within 2 s then. After that nobody needs the group any more.
+/// `TestJoinLeave5B`: the change does not end before the group is back, and within 2 s then. After
+/// that the group is no longer needed.
 #[test]
 fn test_join_leave_5b() {
     tell(SEEDS, FOUR, |story| {

@@ -1,5 +1,5 @@
-//! Slots move in any order of events, as the courses' sharding labs have it and in many others, and each planted mistake is
-//! found. `SCENARIOS.md` has the labs' tests by name.
+//! Slot migration in the scenarios of the courses' sharding labs and in randomized ones, and
+//! planted bugs that must be found. `SCENARIOS.md` has the labs' tests by name.
 
 mod bank;
 mod challenges;
@@ -28,7 +28,7 @@ const FOUR: Settings = Settings {
     ..Settings::QUIET
 };
 
-/// The labs' patience with a request.
+/// The labs' request timeout.
 const SOON: Duration = Duration::from_secs(2);
 
 const fn ms(count: u64) -> Duration {

@@ -1,4 +1,4 @@
-//! The router and keyspace-wide commands, while everything fails that can.
+//! The router and keyspace-wide commands, under all faults.
 
 use shard_sim::{Planted, Summary, run_bank, run_keyspace, run_pipelines};
 

@@ -1,4 +1,4 @@
-//! Everything fails that can, and each planted mistake is found.
+//! Randomized runs under all faults, and planted bugs that must be found.
 
 use shard_sim::{Planted, Reach, Settings, run};
 
@@ -34,7 +34,7 @@ fn each_planted_mistake_is_found() {
     }
 }
 
-/// Who drove the hand-over is gone, and who comes next finds all slots where they should be.
+/// The leader that drove the migration is gone, and its successor finds all slots at their target.
 #[test]
 fn an_obsolete_migration_is_cancelled_by_the_next_leader() {
     tell(10, Settings::default(), |story| {

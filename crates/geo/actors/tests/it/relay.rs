@@ -1,4 +1,4 @@
-//! A TCP connection that takes long, or breaks: what stands between two nodes of a test.
+//! A TCP relay between two nodes that adds latency or breaks the connection.
 
 #![allow(
     dead_code,

@@ -1,5 +1,5 @@
-//! Three regions whose clients write, count and spend, while links are cut, clocks are wrong and
-//! regions start again, agree in the end, and nothing is lost or made.
+//! Three regions converge and conserve coins, while clients write, count and spend across
+//! partitions, wrong clocks and restarts.
 
 use core::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Merging: whatever the order, and however often, the same comes out. Checked for every small
-//! case.
+//! Merging is commutative, associative and idempotent, for every small case.
 
 use geo_core::{Change, Entry, Key, Life, Origin, Space, Stamp, State, Table, Time, Vector};
 

@@ -1,5 +1,4 @@
-//! The store's laws on small states, all of them; and two regions that talk without anything in
-//! between.
+//! The CRDT laws, exhaustively on small states, and regions that exchange packets directly.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,5 +1,4 @@
-//! Bugs on purpose: each is found within a stated number of seeds, and by a property that it
-//! breaks.
+//! Planted bugs: each is found within a stated number of seeds, by a property that it breaks.
 
 use core::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Regions as clients see them: the original course's tests with their limits, and what a product
-//! owes besides.
+//! Regions as clients see them: the original course's tests with their limits, and durability,
+//! security and backups.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! Clocks that are wrong, regions that were away, old copies, messages that make no sense.
+//! Wrong clocks, returning regions, old copies and malformed messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! What a packet says, and what makes it notable.
+//! Describes a packet in one line, with its anomalies.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -1,8 +1,8 @@
-//! What the network brings: one handler for each kind of message.
+//! Incoming messages: one handler for each kind.
 //!
-//! The order of checks is the same everywhere: is it for this connection, does it make
-//! sense in this phase, is it news. Whatever fails is counted and forgotten; there is no
-//! message that could say "no" to the peer.
+//! Every handler checks in the same order that the message is for this connection, valid in this
+//! phase, and not a duplicate. One that fails is counted and dropped; the protocol has no negative
+//! acknowledgement.
 
 use bytes::Bytes;
 use stdx::Instant;

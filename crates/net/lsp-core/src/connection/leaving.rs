@@ -1,8 +1,8 @@
-//! What leaves: at most one message a call, the most urgent first.
+//! Outgoing messages: at most one per call, in order of priority.
 //!
-//! The Connect and its acknowledgement come first, then acknowledgements (the peer's
-//! timers run), then data that is due again, then new data, then the heartbeat. Nothing
-//! is taken off a queue before it is certain that it may be sent.
+//! The Connect and its acknowledgement come first, then acknowledgements (the peer's timers are
+//! running), then retransmissions, then new data, then the heartbeat. Nothing is dequeued before it
+//! is certain that it may be sent.
 
 use stdx::Instant;
 

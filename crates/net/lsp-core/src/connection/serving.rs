@@ -1,4 +1,4 @@
-//! What the application asks for.
+//! The application's calls.
 //!
 //! An error changes nothing. `write` never waits: when the queue is full it says so, and
 //! [`Event::Writable`](crate::Event::Writable) says when to try again.

@@ -1,5 +1,4 @@
-//! Version 2 at the endpoint: routing by connection id, and everything that is answered
-//! without keeping anything.
+//! Version 2 at the endpoint: routing by connection id, and stateless replies.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

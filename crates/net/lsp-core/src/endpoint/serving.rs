@@ -1,4 +1,4 @@
-//! What the application asks for.
+//! The application's calls.
 
 use std::net::SocketAddr;
 

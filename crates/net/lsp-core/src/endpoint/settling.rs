@@ -1,5 +1,5 @@
-//! After anything happened: events, timers, turns to send, and the sums that the bounds of
-//! an endpoint are about.
+//! Bookkeeping after every input: events, timers, the send queue, and the totals for the endpoint's
+//! limits.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! What can be asked about connections.
+//! Accessors for the state of connections.
 
 use std::net::SocketAddr;
 

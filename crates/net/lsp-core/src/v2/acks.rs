@@ -1,4 +1,4 @@
-//! Which packets arrived, and when to say so.
+//! Received packet numbers, and when to acknowledge them.
 //!
 //! The same set finds repeated packets: whatever is in it, or below its floor, is dropped.
 

@@ -1,8 +1,7 @@
 //! One connection of version 2, seen from one side.
 //!
-//! As in version 1 the files beside this one hold its concerns: what arrives
-//! ([`arriving`]), what leaves ([`leaving`]), what the application asks for ([`serving`])
-//! and where the peer is ([`moving`]). This one holds the state and the clock.
+//! This file has the state and the timers. The submodules handle incoming packets ([`arriving`]),
+//! outgoing ones ([`leaving`]), the application's calls ([`serving`]) and migration ([`moving`]).
 
 mod arriving;
 mod leaving;

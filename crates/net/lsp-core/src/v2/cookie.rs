@@ -1,8 +1,8 @@
-//! Cookies: how a server remembers an unverified address without keeping anything.
+//! Cookies: stateless address validation.
 //!
-//! A cookie holds the time, sealed under a key that only the endpoint knows and bound to
-//! the address and to what the client calls its connection. A client that returns one
-//! receives what is sent to that address.
+//! A cookie holds the time, sealed under a key that only the endpoint knows, and is bound to the
+//! client's address and connection id. Returning it proves that the client receives at that
+//! address.
 
 use core::time::Duration;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! What is inside data packets: a row of frames.
+//! The frames inside data packets.
 //!
 //! ```text
 //!   0 padding

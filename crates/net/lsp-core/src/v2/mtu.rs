@@ -1,11 +1,10 @@
-//! How long a datagram the path carries (RFC 8899).
+//! Path MTU discovery (RFC 8899).
 //!
-//! Every path must carry 1,200 bytes. Whether it carries more is tried with packets that
-//! hold nothing but a ping and padding: first the most that both ends want, because most
-//! paths carry it, then by halving. A size that failed three times is too large. A path that
-//! stops carrying what it carried (a *black hole*) shows in large packets getting lost while
-//! small ones arrive; then it is 1,200 again. A loss says nothing when a large packet arrived
-//! that was sent later: a queue that is full loses many in a row.
+//! Every path must carry 1,200 bytes. Larger sizes are probed with packets of a ping and padding:
+//! first the maximum that both ends allow, because most paths carry it, then by binary search. A
+//! size that failed three times is too large. A *black hole* shows as large packets being lost
+//! while small ones arrive; the size then returns to 1,200. A loss is ignored if a large packet
+//! that was sent later arrived, because a full queue drops many in a row.
 
 use core::time::Duration;
 

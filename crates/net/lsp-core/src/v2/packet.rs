@@ -1,14 +1,13 @@
-//! What version 2 puts into datagrams besides the Connect: four kinds of packet.
+//! The four kinds of packet of version 2, and the offer inside a Connect.
 //!
-//! The first byte has its highest bit set, which no JSON text has, so that one socket can
-//! serve both versions. Then comes the id that the receiver chose for the connection; what
-//! follows depends on the kind. The offer within a Connect is here, too.
+//! The first byte has its highest bit set, unlike any JSON text, so one socket can serve both
+//! versions. The receiver's connection id follows; the rest depends on the kind.
 //!
 //! ```text
 //!   data     1 0 0 0 0 0 0 k | connection id, 8 | packet number, 8 | frames, tag of 16
 //!   accept   1 0 0 1 0 0 0 0 | connection id, 8 | the handshake's second message
 //!   retry    1 0 1 0 0 0 0 0 | connection id, 8 | cookie
-//!   reset    1 0 1 1 0 0 0 0 | connection id, 8 | proof, 16
+//!   reset    1 0 1 1 0 0 0 0 | connection id, 8 | token, 16
 //! ```
 
 use crate::v2::varint;

@@ -1,4 +1,4 @@
-//! The receiving half: pieces of the peer's stream, put together and cut into messages.
+//! The receiving half: reassembles the peer's stream and splits it into messages.
 //!
 //! Everything lies in one buffer; a message that is read is a slice of it, so that nothing
 //! is allocated or copied per message. The buffer is never longer than what we allowed the

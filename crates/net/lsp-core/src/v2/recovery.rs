@@ -1,5 +1,4 @@
-//! Losses, probes and pace: RFC 9002 with a model of the path instead of a window that
-//! halves.
+//! Loss detection, probes and pacing: RFC 9002, with BBR instead of a loss-based window.
 //!
 //! Every packet has a number of its own, so every answer tells which transmission arrived.
 //! What a lost packet carried goes into others; the packet itself is never repeated.

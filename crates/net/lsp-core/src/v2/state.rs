@@ -1,8 +1,8 @@
-//! The life of a connection of version 2 as a table.
+//! The state transitions of a version 2 connection, as a table.
 //!
-//! As in version 1, [`State::next`] is the whole table and the only place that decides. There
-//! are two states more: a server's connection whose client hasn't come back yet, and one
-//! that is drained and says goodbye.
+//! As in version 1, [`State::next`] is the whole table and the only place that decides. There are
+//! two more states: a server's connection whose handshake is not confirmed yet, and a drained one
+//! that is sending its close frame.
 
 #[cfg(test)]
 use core::fmt;

@@ -1,5 +1,5 @@
-//! What the adaptive recovery is for, on the reference link: 20 Mbit/s, 50 ms there and
-//! back, a queue of one bandwidth-delay product, loss in each direction.
+//! Adaptive recovery on the reference link: 20 Mbit/s, a round trip of 50 ms, a queue of one
+//! bandwidth-delay product, and loss in each direction.
 //!
 //! The peer of a sender is an original in each of these runs: epochs only, an Ack for each
 //! message. Everything here is in virtual time, so that the figures are the same on every

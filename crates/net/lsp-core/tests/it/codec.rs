@@ -1,4 +1,4 @@
-//! The wire, byte for byte, and everything that isn't it.
+//! The wire format, byte for byte, and malformed datagrams.
 
 use bytes::Bytes;
 use expect_test::expect;

@@ -1,4 +1,4 @@
-//! Every bound of a configuration holds to its last value.
+//! Every limit of a configuration, at its boundary.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One connection by hand: what it counts, measures and shows.
+//! One scripted connection: its counters, measurements and state.
 
 use bytes::Bytes;
 use lsp_core::limits::ACKS_PENDING_MAX;

@@ -1,6 +1,5 @@
-//! Ends of other makes, as people published them for the course: one that takes its time for
-//! an Ack and does one thing after the other, and those of the years before 2021, whose Connect
-//! has no number and whose Data has no checksum.
+//! Third-party implementations, as published for the course: a slow, single-threaded one, and those
+//! from before 2021, whose Connect has no sequence number and whose Data has no checksum.
 //!
 //! They are written from what they do on the wire and share no code with ours.
 

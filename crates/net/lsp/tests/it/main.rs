@@ -1,5 +1,5 @@
-//! The endpoint on real sockets: the original's semantics, lost peers, flow control,
-//! hostile datagrams, and a peer of another make.
+//! The endpoint on real sockets: the original's semantics, lost peers, flow control, malformed
+//! datagrams, and an independent implementation.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

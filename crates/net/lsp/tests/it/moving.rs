@@ -1,4 +1,4 @@
-//! Clients whose address changes: by their own doing, or by that of a router on the way.
+//! Connection migration: by `rebind`, and by NAT rebinding.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

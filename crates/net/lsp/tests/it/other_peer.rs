@@ -1,4 +1,4 @@
-//! Our ends against a peer of another make, with the original's defaults and with ours.
+//! Interoperability with an independent implementation, with the original's defaults and with ours.
 
 use std::net::UdpSocket;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A tiny end of LSP of another make: plain JSON over a blocking socket, as a student
-//! would write it, sharing no code with ours.
+//! A minimal independent implementation of version 1: plain JSON over a blocking socket, sharing no
+//! code with ours.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the pool takes and what it refuses, to the last of each.
+//! The pool's limits, at their boundaries.
 
 use core::time::Duration;
 

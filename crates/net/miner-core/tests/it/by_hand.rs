@@ -1,4 +1,4 @@
-//! A pool whose workers are played by hand: who is given what, and what counts of it.
+//! A pool with scripted workers: the assignment of ranges, and the acceptance of results.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,4 +1,4 @@
-//! Bugs on purpose are found by looking at answers alone.
+//! Planted bugs are found by checking only the answers.
 
 use miner_core::PlantedBug;
 

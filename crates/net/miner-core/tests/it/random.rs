@@ -1,4 +1,4 @@
-//! Worlds with every kind of trouble: all answers are exact and no client waits for ever.
+//! Randomized runs with every kind of fault: all answers are exact, and no client waits forever.
 //!
 //! `MINER_SOAK_SEEDS=3000 cargo test -p miner-core --test it random -- --nocapture` runs so many;
 //! `MINER_SOAK_SEED` runs one alone.

@@ -1,5 +1,5 @@
-//! Drawn worlds stay as they are until the pool is changed on purpose. Then
-//! `cargo xtask bless -p miner-core` writes down what they are now.
+//! Golden runs: seeded runs stay the same. After an intended change, `cargo xtask bless -p
+//! miner-core` records them again.
 
 use core::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! A world of clients, workers and a server, with time that passes in jumps.
+//! A discrete-event simulation of clients, workers and a server.
 //!
 //! Workers hash for real, so that answers can be compared with what hashing everything at
 //! once finds; only their speed is pretended.

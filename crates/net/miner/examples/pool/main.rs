@@ -1,4 +1,4 @@
-//! What a pool with distant workers gets out of their CPUs, and how it answers.
+//! Benchmarks a pool with distant workers: CPU efficiency and response times.
 //!
 //! `pool SECONDS ROUNDS` prints lines of JSON, which `cargo xtask bench miner` reads:
 //!

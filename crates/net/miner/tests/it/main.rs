@@ -1,5 +1,5 @@
-//! The pool over real sockets on loopback: our ends with ours, ours with originals, and what
-//! happens when either goes away. Real processes with real signals are in `cli`'s tests.
+//! The pool over real sockets on loopback: interoperability with the original programs, and lost
+//! peers. The tests with real processes and signals are in `cli`.
 #![expect(
     clippy::unwrap_used,
     reason = "tests: helpers are not recognised as such"

@@ -1,4 +1,4 @@
-//! Does to real nodes what a plan of the simulator says.
+//! Injects the faults of a simulator plan into real nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -67,7 +67,7 @@ pub(crate) struct Breaker {
     paused: BTreeSet<usize>,
     /// Removed, but not yet members again.
     removed: BTreeSet<usize>,
-    /// Perhaps removed: nobody answered.
+    /// Possibly removed: the request got no reply.
     doubtful: BTreeSet<usize>,
     done: BTreeMap<&'static str, u32>,
 }
@@ -126,7 +126,7 @@ impl Breaker {
         sleep_until(until).await;
     }
 
-    /// Lets a fault happen. Nothing if there is nobody whom it could hit.
+    /// Injects a fault. Returns `None` if no node is eligible for it.
     async fn begin(&mut self, step: &PlanStep) -> Option<(&'static str, Option<End>)> {
         let machines = self.cluster.machines();
         Some(match step.fault {
@@ -288,7 +288,7 @@ impl Breaker {
             if took_effect(removed, "is not a member").is_ok() {
                 return true;
             }
-            // Its groups may be on their way.
+            // Its replicas may still be moving.
             sleep(RETRY_PAUSE).await;
         }
         false
@@ -377,8 +377,8 @@ impl Breaker {
     }
 }
 
-/// Whether a change of the members took effect, now or in an earlier attempt of which nobody heard: then it is
-/// refused with this reason.
+/// Checks that a membership change took effect. If an earlier, unanswered attempt did it, this one
+/// is refused with the reason `done`.
 fn took_effect(outcome: Outcome<()>, done: &str) -> Result<(), String> {
     match outcome {
         Outcome::Committed(()) => Ok(()),

@@ -1,4 +1,4 @@
-//! What the clients do: everything at once, on few keys, for a while; then on other ones.
+//! The clients' workloads: all operations on a few keys for a while, then on other keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ const KEY_LIFE: Duration = Duration::from_secs(2);
 const KEYS: u64 = 3;
 /// What the names of pairs of keys begin with.
 pub(super) const PAIR: &str = "pair";
-/// Nobody waits longer between two calls.
+/// The longest pause between two calls.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// What all clients share.
@@ -60,8 +60,8 @@ impl Load {
     }
 }
 
-/// A client's name, which changes when it doesn't know what became of a call: the call may still be
-/// under way, and a client does one thing at a time.
+/// A client's name in the history. It changes after a call with an unknown outcome: that call may
+/// still be in flight, and a client does one thing at a time.
 pub(super) struct Name {
     base: String,
     lives: u32,
@@ -98,7 +98,7 @@ pub(crate) async fn use_keys(
             return;
         }
         let key = load.key(&mut prng, "one");
-        // No value is written twice, so whoever reads one knows whose it is.
+        // Values are unique, so a read identifies its write.
         let value = format!("{} {count}\n", name.base);
         let ask = draw(&mut prng, &frontend, value, seen.as_ref());
         let start_ns = load.history.now_ns();
@@ -179,8 +179,8 @@ pub(crate) enum Pairs {
     Redis(Redis),
 }
 
-/// Adds the same to two keys, and reads both, until the load is over. The two are one object in the
-/// history: whoever finds them different has seen half of a transaction.
+/// Appends the same text to two keys, and reads both, until the load ends. The two are one object
+/// in the history: a client that finds them different has seen half of a transaction.
 pub(crate) async fn use_pairs(load: Arc<Load>, name: String, mut pairs: Pairs, mut prng: Prng) {
     let mut name = Name::new(name);
     for count in 0.. {

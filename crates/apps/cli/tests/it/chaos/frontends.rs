@@ -1,4 +1,4 @@
-//! One key through each frontend, by real clients.
+//! Single-key operations through each frontend, with real clients.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What clients asked and were told, in order of time, to be checked and to be kept.
+//! The history of calls and replies, for the linearizability check and for the report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};

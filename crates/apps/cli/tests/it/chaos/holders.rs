@@ -1,5 +1,6 @@
-//! Holders of locks, some of whom think for longer than they hold one, or die: each reads a count, thinks, and
-//! writes one more under its token. If two of them ever get in each other's way, a count is written twice.
+//! Lock holders, some of which pause past the lock's expiry or die. Each reads a counter, pauses,
+//! and writes the increment with its fencing token. If mutual exclusion fails, a value is written
+//! twice.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,7 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::clients::{Load, Name, record};
 use super::frontends::{self, Answer, Ask, Frontend, Told};
 
-/// How long a lock is held; nobody renews it.
+/// A lock's time to live. It is never renewed.
 const TTL: Duration = Duration::from_millis(400);
 /// How long it is waited for, and then how long an answer may take.
 const WAIT: Duration = Duration::from_secs(1);
@@ -86,7 +87,7 @@ struct Locks {
 }
 
 impl Locks {
-    /// Asks until somebody answers; a token, if there was one.
+    /// Retries until a node answers. Returns the token, if the lock was acquired.
     async fn acquire(&mut self, name: &str, owner: &str) -> Option<u64> {
         let until = Instant::now() + ABANDON_AFTER;
         while Instant::now() < until {
@@ -113,7 +114,7 @@ impl Locks {
         None
     }
 
-    /// Frees a lock if somebody listens; else it ends by itself.
+    /// Releases a lock if a node answers; otherwise it expires.
     async fn release(&mut self, name: &str, token: u64) {
         let request = ReleaseRequest {
             name: name.to_owned().into(),

@@ -1,8 +1,7 @@
-//! A machine for each node, as far as one machine can pretend: a network that can be cut, a disk that
-//! can be full, a clock that can be wrong.
+//! An emulated machine for each node: its own network namespace, file system and clock offset.
 //!
-//! Needs namespaces in which this process is alone and root, which `cargo xtask chaos` makes. All of it is
-//! gone when the last process in them ends.
+//! Needs the private namespaces, with root, that `cargo xtask chaos` creates. They disappear with
+//! their last process.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! An administrator who has slots move from group to group all the time.
+//! An administrator that migrates slots between groups continuously.
 
 use std::sync::Arc;
 use std::time::Duration;

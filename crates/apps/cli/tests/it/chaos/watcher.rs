@@ -1,4 +1,4 @@
-//! A client that watches every key, from the first change on, whatever happens to the nodes.
+//! A client that watches every key from the first revision, across all faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

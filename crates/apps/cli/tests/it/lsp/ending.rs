@@ -1,5 +1,5 @@
-//! Ctrl-C at every command: what was written arrives first, and the exit code and the last
-//! line say what became of it.
+//! Ctrl-C at every command: written data is delivered first, and the exit code and the last line
+//! report the outcome.
 
 use std::io::{BufRead as _, Write as _};
 use std::net::SocketAddr;

@@ -1,9 +1,8 @@
-//! Copies inside a store.
+//! Server-side copies.
 //!
-//! S3 and Google's store answer when a copy is complete; Azure's may still be copying then, and the
-//! copy may yet fail (see [`CopyStatus`]). What a copy was made of is removed soon afterwards, so
-//! each copy is looked at before it counts: it must be over, and have the length that the job gave
-//! the file.
+//! S3 and Google Cloud Storage respond when a copy is complete. Azure may still be copying then,
+//! and the copy may yet fail (see [`CopyStatus`]). The source is removed soon afterwards, so each
+//! copy is verified first: it must have finished, and have the expected length.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Processes that must end at once: this program runs itself, with only [`child`] in it.
+//! Faults that must abort the process: the test binary runs itself, with only [`child`].
 
 use std::env;
 use std::fmt;
@@ -94,7 +94,7 @@ async fn child() {
         "hang" => memory.stall(true),
         _ => memory.fail_syncs(Some(io::ErrorKind::Other)),
     }
-    // Nobody may hear that this one succeeded, or go on afterwards.
+    // This write must not be acknowledged, and the node must not continue.
     let answer = handle.database().execute(put("key", "other")).await;
     panic!("the process lives on, and says {answer:?}");
 }

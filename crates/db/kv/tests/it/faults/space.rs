@@ -1,4 +1,4 @@
-//! Want of space in a cluster where others have some, and how much room a node takes.
+//! A full disk on some nodes of a cluster, and a node's disk usage.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -32,7 +32,7 @@ async fn no_write_is_refused_while_another_node_has_space() {
     for round in 0..5 {
         let leader = cluster.leader().await;
         assert_ne!(leader, n(1), "its disk is full");
-        // Somebody makes it lead all the same: it gives that back at once.
+        // After a forced transfer to it, it gives up leadership again at once.
         let handle = cluster.handle(leader);
         within("a hand-over", handle.admin().transfer(Some(n(1))))
             .await

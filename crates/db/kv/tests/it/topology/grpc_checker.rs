@@ -153,7 +153,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Releases the generator's lock, whoever holds it. Returns whether that is certain.
+    /// Releases the generator's lock, whichever owner holds it. Returns whether that is certain.
     pub(super) async fn free_lock(&mut self) -> bool {
         self.model.locks.remove(&LOCK);
         let free = async {

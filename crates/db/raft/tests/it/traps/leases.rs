@@ -180,7 +180,7 @@ pub(crate) fn trap_13_a_removed_leader_hands_over_and_steps_down() {
         .input(id(1), |raft, now| raft.propose_membership(now, &change))
         .unwrap();
     cluster.settle();
-    // Nobody waited for a timeout.
+    // No node waited for a timeout.
     assert!(cluster.leader().is_some_and(|leader| leader != id(1)));
     assert_eq!(cluster.raft(id(1)).role(), RoleKind::Follower);
 }

@@ -1,4 +1,4 @@
-//! What the network brings.
+//! Incoming packets.
 //!
 //! A datagram is parsed in three steps: outer form, cipher, frames. A failure before the cipher has
 //! been verified may come from any sender, and changes only a counter. A failure after it is the

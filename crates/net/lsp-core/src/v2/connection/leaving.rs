@@ -1,4 +1,4 @@
-//! What leaves: at most one datagram a call, the most urgent first.
+//! Outgoing packets: at most one datagram per call, in order of priority.
 
 use core::ops::Range;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! A peer that is suddenly elsewhere.
+//! Connection migration, with path validation.
 //!
 //! A client's address changes when it changes networks, or when a NAT on its path forgets it. The
 //! server then sees an authentic packet from another address. It may come from the client, or from

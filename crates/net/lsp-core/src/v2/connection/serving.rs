@@ -1,4 +1,4 @@
-//! What the application asks for. An error changes nothing.
+//! The application's calls. An error changes nothing.
 
 use bytes::Bytes;
 

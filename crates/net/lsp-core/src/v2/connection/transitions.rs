@@ -1,8 +1,8 @@
-//! Every state of a connection against everything that can happen to it.
+//! Tests every state of a connection against every input.
 //!
-//! A real connection is put into each state, with real keys; each thing happens to it, and
-//! what it answers, says, sends and becomes is printed: the whole behaviour on a few pages.
-//! The other end is played by hand, so that it can also break the rules.
+//! A real connection, with real keys, is put into each state and given each input. Its result,
+//! events, packets and next state are printed. The peer is scripted, so that it can also violate
+//! the protocol.
 
 use expect_test::expect_file;
 

@@ -1,4 +1,4 @@
-//! How connections end, and where they go.
+//! How connections close, reset and migrate.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;

@@ -14,7 +14,7 @@ use crate::wires::{self, Direction, Link, Wires, World};
 /// The server's place among the nodes.
 pub(crate) const SERVER: usize = 0;
 
-/// What happens to datagrams on their way, towards the server and from it.
+/// The faults of each direction: towards the server, and from it.
 #[derive(Clone, Debug)]
 pub(crate) struct Faults {
     /// Percent that is lost, towards the server and from it.

@@ -1,4 +1,4 @@
-//! What a server says to datagrams that are of no connection.
+//! A server's replies to datagrams of unknown connections.
 
 use std::net::SocketAddr;
 
