@@ -27,10 +27,14 @@ const RETIRED: &[(&[&str], &str)] = &[
     ),
 ];
 
+/// The benchmarks are not checked.
+const BENCHMARKS: [&str; 2] = ["bench/", "xtask/src/bench"];
+
 /// The game's fiction has doors and strangers, and the glossary explains retired identifiers.
 fn is_checked(file: &Source) -> bool {
     let is_manual = file.is("md") && !file.path.starts_with("crates/");
-    let is_source = file.is("rs") && file.source_of().is_some() || file.is("proto");
+    let is_code = file.is("rs") || file.is("proto");
+    let is_source = is_code && !BENCHMARKS.iter().any(|it| file.path.starts_with(it));
     (is_manual || is_source) && !file.path.contains("mud") && !file.path.ends_with("glossary.md")
 }
 
@@ -74,12 +78,14 @@ mod tests {
         let mut report = Report::default();
         let files = [
             ("crates/db/a/src/b.rs", source),
+            ("crates/db/a/tests/it/c.rs", "// Nobody leads."),
             ("docs/a.md", page),
             ("docs/mud.md", page),
         ];
         check(&Tree::of(&files), &mut report);
         let expected = [
             "crates/db/a/src/b.rs:1: `door`: write listener or frontend",
+            "crates/db/a/tests/it/c.rs:1: `nobody`: write the actor: client, leader, caller",
             "docs/a.md:5: `under way`: write in flight",
         ];
         assert_eq!(report.lines(), expected);
