@@ -110,7 +110,7 @@ def main() -> None:
             assert change is not None
             print(f"seen: {change.key.decode()} = {change.value.decode()}")
 
-        # Somebody else has the lock now. The first seller may not know, so the store refuses it.
+        # Another client has the lock now. The first seller may not know, so the store refuses it.
         locks.Release(lock_pb2.ReleaseRequest(name=b"till", token=first.token), timeout=5)
         second = acquire(locks, b"till")
         try:

@@ -23,7 +23,7 @@ WORDS = pathlib.Path("/usr/share/dict/words")
 # After these a client may send the same write again.
 RETRYABLE = ("CLUSTERDOWN", "TRYAGAIN", "UNKNOWN", "LOADING")
 # One command is tried so often, with pauses that double: half a minute in sum, and more where
-# nobody answers. A cluster without a majority for so long is not coming back by itself.
+# no node answers. A cluster without a majority for so long is not coming back by itself.
 ATTEMPTS = 48
 PAUSE_MIN, PAUSE_MAX = 0.05, 1.0
 
@@ -62,7 +62,7 @@ def load(words, ports):
     node, errors = next(nodes), collections.Counter()
     for number, word in enumerate(words, 1):
         value = f"{number} {word}"
-        # Whoever answered last is asked first.
+        # The node that answered last is asked first.
         asked = itertools.chain([node], nodes)
         _, node = persist(lambda node: node.set(word, value), asked, errors)
         if number % 10_000 == 0:

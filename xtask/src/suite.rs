@@ -28,8 +28,9 @@ enum System {
     Everywhere,
     /// The same, with members in zones that matter.
     Zones,
-    /// The same, with a group that is mostly idle and sends nothing then.
-    Doze,
+    /// The same, with a group that is mostly idle and quiesces.
+    #[value(alias = "doze")]
+    Quiesce,
     /// What the database promises its users: sessions, transactions, locks, watches.
     Database,
     /// The `MapReduce` core under crashes, losses and two coordinators.
@@ -69,7 +70,7 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
         | System::Leases
         | System::Everywhere
         | System::Zones
-        | System::Doze
+        | System::Quiesce
         | System::Database => "raft-sim",
         System::Mapreduce => "mapreduce-sim",
         System::Geo => "geo-sim",
@@ -100,7 +101,7 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
         System::Leases => Some("--leases"),
         System::Everywhere => Some("--everywhere"),
         System::Zones => Some("--zones"),
-        System::Doze => Some("--doze"),
+        System::Quiesce => Some("--doze"),
         System::Database => Some("--database"),
         System::Raft | System::Mapreduce | System::Geo | System::Shards | System::Lsp => None,
     };
@@ -120,7 +121,7 @@ pub(crate) fn api_docs() -> Result<()> {
     sh::run_cargo(&words, &[("RUSTDOCFLAGS", "-D warnings")])
 }
 
-/// Regenerates docs/reference/cli.md from `--help`, and builds the API documentation.
+/// Regenerates `docs/reference/`, and builds the API documentation.
 pub(crate) fn docs(check: bool) -> Result<()> {
     reference::run(check)?;
     api_docs()

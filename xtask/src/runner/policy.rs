@@ -64,7 +64,6 @@ const SAFETY: &[&str] = &[
     "half",
     "model",
     "money",
-    "nobody_notices",
     "once",
     "oversell",
     "topology",

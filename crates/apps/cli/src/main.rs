@@ -19,7 +19,7 @@ mod tests;
 enum Service {
     // Its page is where its arguments are.
     Lsp(lsp_cli::LspArgs),
-    /// Run a store for several regions: each answers at once, and they agree afterwards.
+    /// Run or use the eventually consistent, multi-region store.
     Geo(geo_cli::GeoArgs),
     /// Find the clusters of points: k-means, with mappers and reducers as processes.
     Kmeans(kmeans_cli::KmeansArgs),
@@ -27,7 +27,7 @@ enum Service {
     Miner(miner_cli::MinerArgs),
     /// Run a marketplace, and sell and buy there.
     Market(market_cli::MarketArgs),
-    /// Play a text game, or run one for many.
+    /// Run or play a multiplayer text game.
     Mud(mud_cli::MudArgs),
     /// Run MapReduce jobs.
     Mr(mapreduce::cli::MrArgs),

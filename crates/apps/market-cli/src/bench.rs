@@ -137,8 +137,6 @@ fn print(report: &Report, json: bool) -> Result<()> {
         p999_ms,
     } = report;
     println!("{count} done, {failed} refused; {per_second:.0} a second");
-    println!(
-        "half within {p50_ms:.1} ms, 99 % within {p99_ms:.1} ms, 99.9 % within {p999_ms:.1} ms"
-    );
+    println!("p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, p99.9 {p999_ms:.1} ms");
     Ok(())
 }

@@ -68,7 +68,7 @@ impl PlaceArgs {
         let market = &self.market;
         let message = format!("cannot reach a market at {market}: {cause}");
         let hint = "is `kontiki market serve` running there? --market names another address, and --tls-dir \
-                    certificates if it encrypts";
+                    certificates if it uses TLS";
         anyhow::Error::new(Hint::new(message, hint))
     }
 }

@@ -19,7 +19,7 @@ from kontiki.market.classic.v1 import market_pb2_grpc as rpc
 
 
 class Ear(rpc.ClientServicer):
-    """Whoever sells or buys listens: the market calls them."""
+    """Sellers and buyers listen: the market calls them."""
 
     def __init__(self) -> None:
         self.heard: queue.Queue[pb.Item] = queue.Queue()
@@ -72,7 +72,7 @@ def main(address: str) -> None:
     news = buyer.next()
     assert (news.price_cents, news.quantity) == (450_00, 3)
 
-    # The seller hears of every purchase. Nobody can buy more than there is.
+    # The seller hears of every purchase. No buyer can take more than there is.
     def buy(quantity: int) -> pb.BuyItemReply:
         return market.BuyItem(
             pb.BuyItemRequest(
@@ -99,7 +99,7 @@ def main(address: str) -> None:
     mine = market.DisplaySellerItems(pb.DisplaySellerItemsRequest(**me))
     assert [(item.rating, item.ratings) for item in mine.items] == [(4.0, 1)]
 
-    # Whoever can't be called back asks for a stream, from the last number that is known.
+    # A client that cannot be called back asks for a stream, from the last number that is known.
     stream = market.Notifications(pb.NotificationsRequest(address=buyer.address, after=0))
     first = next(stream)
     assert (first.number, first.item.price_cents) == (1, 450_00)

@@ -27,7 +27,7 @@ pub(crate) fn run_commands(bytes: &[u8]) {
         let mut written = BytesMut::new();
         batch.encode(&mut written);
         let again = Batch::decode(written.freeze());
-        assert_eq!(again.as_ref(), Ok(&batch), "a batch changed on its way");
+        assert_eq!(again.as_ref(), Ok(&batch), "a batch does not round-trip");
         let _replies = apply(batch.bytes(), batch.len());
     }
 }
@@ -38,7 +38,7 @@ pub(crate) fn run_replies(bytes: &[u8]) {
         let mut written = BytesMut::new();
         encode_replies(&replies, &mut written);
         let again = decode_replies(written.freeze());
-        assert_eq!(again.as_ref(), Ok(&replies), "replies changed on their way");
+        assert_eq!(again.as_ref(), Ok(&replies), "replies do not round-trip");
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn run_apply(bytes: &[u8]) {
     }
     assert_eq!(
         outcomes[0], outcomes[1],
-        "a reply that nobody wants changes the outcome"
+        "omitting a reply changes the outcome"
     );
     assert_eq!(tables[0], tables[1], "replicas differ");
 }

@@ -18,14 +18,22 @@ pub(crate) fn run(bytes: &[u8]) {
         let mut written = BytesMut::new();
         wire::encode(&message, &mut written);
         let again = wire::decode(&mut written.freeze());
-        assert_eq!(again.as_ref(), Ok(&message), "a message changed on its way");
+        assert_eq!(
+            again.as_ref(),
+            Ok(&message),
+            "a message does not round-trip"
+        );
     }
     let Some((&kind, payload)) = bytes.split_first() else {
         return;
     };
     if let Ok(payload) = wire::decode_payload(kind, &mut Bytes::copy_from_slice(payload)) {
         let again = wire::decode_payload(kind, &mut wire::payload_bytes(&payload));
-        assert_eq!(again.as_ref(), Ok(&payload), "a payload changed on its way");
+        assert_eq!(
+            again.as_ref(),
+            Ok(&payload),
+            "a payload does not round-trip"
+        );
     }
 }
 

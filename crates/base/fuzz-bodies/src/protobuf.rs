@@ -40,7 +40,7 @@ fn round_trip<M: Message + Default + PartialEq + Debug>(bytes: &[u8]) {
     if let Ok(message) = M::decode(bytes) {
         let written = message.encode_to_vec();
         let again = M::decode(&*written).expect("what was written can be read");
-        assert_eq!(message, again, "a request changed on its way");
+        assert_eq!(message, again, "a request does not round-trip");
     }
 }
 

@@ -40,16 +40,19 @@ const MARKS: [(&[u8], Compression); 6] = [
 const OTHERS: [(&[u8], &str); 14] = [
     (
         b"\xfd7zXZ\0",
-        "it is packed with xz: unpack it first (xz -dk)",
+        "it is compressed with xz: decompress it first (xz -dk)",
     ),
-    (b"7z\xbc\xaf\x27\x1c", "it is a 7z archive: unpack it first"),
+    (
+        b"7z\xbc\xaf\x27\x1c",
+        "it is a 7z archive: extract it first",
+    ),
     (
         b"\x1f\x9d",
-        "it is packed with compress: unpack it first (uncompress)",
+        "it is compressed with compress: decompress it first (uncompress)",
     ),
     (
         b"PK\x03\x04",
-        "it is a zip archive or a spreadsheet's workbook: unpack it, or save the sheet as CSV",
+        "it is a zip archive or a spreadsheet's workbook: extract it, or save the sheet as CSV",
     ),
     (
         b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1",
@@ -173,7 +176,7 @@ pub fn recognise(head: &[u8], named: Compression) -> Result<Compression, String>
         return Ok(Compression::None);
     }
     Err(format!(
-        "its name says that it is packed with {}, and it isn't: is it damaged?",
+        "its name says that it is compressed with {}, but it is not: is it damaged?",
         name(named)
     ))
 }
@@ -238,10 +241,10 @@ impl Read for Decompressed {
             match error.kind() {
                 io::ErrorKind::Interrupted => error,
                 io::ErrorKind::UnexpectedEof => {
-                    let text = format!("it is cut off: what {format} packed ends early");
+                    let text = format!("it is truncated: the {format} stream ends early");
                     io::Error::new(io::ErrorKind::UnexpectedEof, text)
                 }
-                kind => io::Error::new(kind, format!("{format} can't unpack it: {error}")),
+                kind => io::Error::new(kind, format!("{format} cannot decompress it: {error}")),
             }
         })
     }

@@ -182,7 +182,7 @@ pub fn fetch(
         if bytes.len() as u64 == len {
             return Ok(bytes);
         }
-        Err(failure("the object is shorter than when it was looked at"))
+        Err(failure("the object has become shorter since it was opened"))
     })
 }
 

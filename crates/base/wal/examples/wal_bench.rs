@@ -151,7 +151,7 @@ fn recovery(dir: &Path, count: u64, bytes: usize) -> Result<(), Box<dyn Error>> 
     let reading = start.elapsed().as_secs_f64();
     println!(
         "\n{size:.2} GiB in {} entries of {bytes} B, {count} in a record: opened in {opening:.2} s \
-         ({:.2} GiB/s; {opening_busy:.2} s of processor time; {memory:.0} MiB more memory), read in \
+         ({:.2} GiB/s; {opening_busy:.2} s of CPU time; {memory:.0} MiB more memory), read in \
          {reading:.2} s ({:.2} GiB/s)",
         next - 1,
         size / opening,

@@ -261,7 +261,7 @@ fn check_epoch(
     if known == Some(epoch) || epoch == Epoch(0) || store.has_opened(epoch) {
         return Ok(());
     }
-    let detail = format!("{node} follows {epoch}, which nobody has opened");
+    let detail = format!("{node} follows {epoch}, which no coordinator has opened");
     Err(Violation::new(
         "only who has opened the journal speaks",
         detail,

@@ -40,7 +40,11 @@ pub fn jobs(bytes: &[u8]) {
     let mut said = Vec::new();
     if let Ok(message) = WorkerMessage::decode(bytes) {
         let again = WorkerMessage::decode(message.encode_to_vec().as_slice());
-        assert_eq!(again.as_ref(), Ok(&message), "a message changed on its way");
+        assert_eq!(
+            again.as_ref(),
+            Ok(&message),
+            "a message does not round-trip"
+        );
         match message.kind {
             Some(worker_message::Kind::Hello(hello)) => {
                 let held = decode::<HashMap<String, Vec<Held>>>(&hello.held);

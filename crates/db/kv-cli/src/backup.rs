@@ -39,12 +39,11 @@ pub const CHUNKS_MAX: usize = 16;
 /// Niceness of the thread that checks and compresses them: a node on the same machine goes first.
 const NICENESS: i32 = 5;
 
-/// Save everything that the cluster holds, while writes go on.
+/// Take a consistent backup of a running cluster.
 ///
-/// The backup shows one revision: everything that was acknowledged before the command began, and
-/// nothing of what came after its revision. It holds all that a node knows of the keys: values,
-/// versions, times to live, answers to requests that may be repeated. A follower sends it, if one
-/// answers. It appears under its name when it is whole and synced.
+/// The backup is a snapshot at one revision, with every write that was acknowledged before the
+/// command began. It holds values, versions, times to live, and the saved replies of idempotent
+/// writes. A follower sends it, if one answers. It gets its name once it is complete and synced.
 #[derive(Args, Clone, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -67,10 +66,10 @@ pub(crate) struct BackupArgs {
         help = "A file, an object (s3://bucket/name, gs://, az://), or - for standard output"
     )]
     to: Option<String>,
-    /// Replace what has that name, once the new backup is whole
+    /// Replace an existing backup once the new one is complete
     #[arg(long)]
     force: bool,
-    /// Be content with what the asked node has applied: for one that is left alone
+    /// Back up the node's local state without contacting the leader, as after a loss of quorum
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
@@ -95,7 +94,7 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
             Ok(done) => break done,
             // What went to a pipe can't be taken back.
             Err(Stopped::Node(failed)) if attempt < ATTEMPTS && place != Place::Stdout => {
-                eprintln!("the node can't go on ({failed}): beginning again");
+                eprintln!("the node failed ({failed}): restarting the backup");
                 attempt += 1;
             }
             Err(Stopped::Node(failed)) => return Err(unanswered(&failed)),
@@ -196,7 +195,7 @@ pub fn write(
     let mut target = place.create(force, bytes)?;
     let mut chunks = iter::from_fn(|| match received.blocking_recv() {
         Some(chunk) => chunk.map(Ok),
-        None => Some(Err(io::Error::other("the rest never came"))),
+        None => Some(Err(io::Error::other("the snapshot is incomplete"))),
     });
     let copied = backup::copy(about, &mut chunks, &mut target).map_err(|error| match error {
         CopyError::Io(error) => unwritten(error),

@@ -27,16 +27,17 @@ pub(crate) struct ClientArgs {
         value_name = "ADDR,.."
     )]
     pub(crate) endpoint: Vec<String>,
-    /// Give up after so many seconds; until then, what is safe to try again is tried again
+    /// Give up after this many seconds; until then, requests are retried where that is safe
     #[arg(long, default_value_t = 10.0, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
     pub(crate) timeout: f64,
-    /// Who asks, if the cluster has users; the password is in `KONTIKI_PASSWORD`, or asked for
+    /// The user, if the cluster has users; the password is in `KONTIKI_PASSWORD`, or prompted for
     #[arg(long, env = "KONTIKI_USER", value_name = "NAME")]
     pub(crate) user: Option<String>,
     /// A file whose first line is the password
     #[arg(long, env = "KONTIKI_PASSWORD_FILE", value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
-    /// Encrypt: ca.crt in this directory says whom to believe, and tls.crt with tls.key who asks
+    /// Use TLS: ca.crt in this directory is the trusted CA, tls.crt and tls.key the client's
+    /// identity
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     pub(crate) tls_dir: Option<PathBuf>,
 }
@@ -146,7 +147,7 @@ pub(crate) fn unanswered(failed: &Failed) -> anyhow::Error {
 
 fn advice(failed: &Failed) -> &'static str {
     if failed.is_distrust() {
-        return "--tls-dir and KONTIKI_TLS_DIR are for nodes that encrypt, and hold their authority's ca.crt; \
+        return "--tls-dir and KONTIKI_TLS_DIR are for nodes that use TLS, and hold their CA's ca.crt; \
                 --endpoint names hosts as the certificates do";
     }
     if &*failed.reason == "LAST_ADMINISTRATOR" {
@@ -164,11 +165,11 @@ fn advice(failed: &Failed) -> &'static str {
         Code::ResourceExhausted => "try again later; `kontiki status` names full disks",
         Code::InvalidArgument | Code::FailedPrecondition => "change the request",
         Code::Unauthenticated => {
-            "name a user with --user; the password is in KONTIKI_PASSWORD, or asked for"
+            "name a user with --user; the password is in KONTIKI_PASSWORD, or prompted for"
         }
         Code::PermissionDenied => "`kontiki user allow` grants permissions",
         Code::Unimplemented => {
-            "name a node's gRPC port with --endpoint, such as 127.0.0.1:7379; with --tls-dir if it encrypts"
+            "name a node's gRPC port with --endpoint, such as 127.0.0.1:7379; with --tls-dir if it uses TLS"
         }
         _ => "the node's log may say more",
     }

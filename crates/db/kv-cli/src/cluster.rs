@@ -21,9 +21,9 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Subject {
-    /// Show or choose how leaders answer linearizable reads without asking the others.
+    /// Show or set the lease policy, by which nodes serve linearizable reads locally.
     Lease(LeaseArgs),
-    /// Show or choose where leaders should be, and how many zones a write must be in.
+    /// Show or set the preferred zones for leaders, and how many zones a commit must span.
     Zones(zones::ZonesArgs),
 }
 
@@ -38,7 +38,7 @@ struct LeaseArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum LeaseChange {
-    /// Choose for the whole cluster, while it runs.
+    /// Set the lease policy of the whole cluster, online.
     Set {
         #[command(flatten)]
         lease: LeaseFlags,
@@ -49,16 +49,16 @@ enum LeaseChange {
 
 #[derive(Args, Clone, Debug)]
 struct LeaseFlags {
-    /// Who may answer reads alone
+    /// The lease policy
     policy: Policy,
-    /// How long a lease lasts, with `log`, `everywhere` and `wait-out`: after a leader's death no
-    /// write is acknowledged for up to so long [default: 2s]
+    /// How long a lease lasts, with `log`, `everywhere` and `wait-out`: after a leader crash, no
+    /// write is acknowledged for up to this long [default: 2s]
     #[arg(long, value_name = "DURATION")]
     length: Option<Span>,
-    /// What a lease is measured with, with `log` [default: drift]
+    /// The clock that measures a lease, with `log` [default: drift]
     #[arg(long)]
     clock: Option<Clock>,
-    /// How far a clock's rate may be off, in millionths [default: 500]
+    /// Maximum clock drift, in parts per million [default: 500]
     #[arg(long, value_name = "N")]
     drift_ppm: Option<u32>,
     /// The zones whose nodes hold read leases, with `everywhere` [default: all nodes]
@@ -66,14 +66,14 @@ struct LeaseFlags {
     zones: Vec<String>,
 }
 
-/// Who may answer reads alone.
+/// The lease policy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Policy {
     /// Followers promise not to elect another leader for a while
     Promised,
-    /// No lease: every read asks a majority
+    /// No lease: reads are confirmed by a majority
     Off,
-    /// A new leader waits until every old lease is over
+    /// A new leader waits until every old lease has expired
     WaitOut,
     /// The log is the lease: a new leader serves most reads at once
     Log,
@@ -83,9 +83,9 @@ pub(crate) enum Policy {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Clock {
-    /// Each node's own clock, which runs at about the right rate
+    /// Each node's own clock, with bounded drift
     Drift,
-    /// In addition the true time, where chrony or ntpd says how wrong the clock may be
+    /// Also the wall clock, with the error bound from chrony or ntpd
     Interval,
 }
 

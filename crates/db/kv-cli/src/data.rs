@@ -22,17 +22,17 @@ const PAGE: u32 = 1000;
 #[derive(Args, Clone, Debug)]
 pub(crate) struct GetArgs {
     key: String,
-    /// Print the value's bytes and nothing after them
+    /// Print the value without a trailing newline
     #[arg(long)]
     raw: bool,
     /// Print the version and the expiry too, on stderr
     #[arg(short, long)]
     verbose: bool,
-    /// Be content with what the asked node has applied: fast, and maybe old
+    /// Read from the node's local state without contacting the leader. May return stale data
     #[arg(long)]
     stale: bool,
-    /// Be content with an answer that is at most so old, such as 500ms: the node that --endpoint
-    /// names first gives it alone if it can prove that
+    /// Accept data that is at most this stale, such as 500ms. The first node of --endpoint answers
+    /// locally if it can prove the bound
     #[arg(long, value_name = "DURATION", conflicts_with = "stale")]
     max_staleness: Option<Span>,
     #[command(flatten)]
@@ -73,7 +73,7 @@ pub(crate) struct PutArgs {
     /// The value; `-` reads it from standard input
     #[arg(allow_hyphen_values = true)]
     value: String,
-    /// Let the key expire after so many seconds
+    /// Expire the key after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
     expire: Option<f64>,
     #[command(flatten)]
@@ -103,7 +103,7 @@ fn expire_after(seconds: f64) -> Result<Expiry> {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AppendArgs {
     key: String,
-    /// What to add; `-` reads it from standard input
+    /// The bytes to append; `-` reads it from standard input
     #[arg(allow_hyphen_values = true)]
     value: String,
     #[command(flatten)]
@@ -140,19 +140,19 @@ pub(crate) async fn del(args: DelArgs) -> Result<ExitCode> {
 /// List keys and values by prefix.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ListArgs {
-    /// What the keys begin with; nothing lists all of them
+    /// Key prefix; empty lists all keys
     #[arg(default_value = "")]
     prefix: String,
-    /// At most so many
+    /// Maximum number of keys
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
     /// Start after this key
     #[arg(long, value_name = "KEY")]
     after: Option<String>,
-    /// Leave the values out
+    /// Print keys without values
     #[arg(long)]
     keys_only: bool,
-    /// Be content with what the asked node has applied
+    /// Read from the node's local state without contacting the leader. May return stale data
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
@@ -194,7 +194,7 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Store a value only if the key still holds what you expect.
+/// Compare and set: store a value only if the key is as expected.
 #[derive(Args, Clone, Debug)]
 #[group(id = "expectation", required = true)]
 pub(crate) struct Expectation {

@@ -41,7 +41,8 @@ impl fmt::Display for Fence {
 /// The flags of commands that write.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WriterArgs {
-    /// Write only while this lock is held under this token; a command that `kontiki lock` runs needn't say it
+    /// Write only while this lock is held with this fencing token; `kontiki lock` sets it for its
+    /// command
     #[arg(long, env = FENCE, value_name = "NAME:TOKEN")]
     fence: Option<Fence>,
     #[command(flatten)]

@@ -54,7 +54,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 #[command(after_help = "Example:
   kontiki lock nightly --wait 0s -- sh -c 'make report && kontiki put report/date \"$(date +%F)\"'")]
 pub(crate) struct LockArgs {
-    /// The lock; it is no key
+    /// The lock's name; locks are separate from keys
     name: String,
     /// How long the lock outlives this process after a crash or partition
     #[arg(long, value_name = "DURATION", default_value = "10s")]
@@ -219,7 +219,7 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
 /// Frees the lock; if that fails it is free after its time.
 async fn free(lock: Lock) {
     if let Err(failed) = lock.release().await {
-        eprintln!("the lock is free only after its time: {failed}");
+        eprintln!("the lock was not released, and is held until it expires: {failed}");
     }
 }
 

@@ -32,8 +32,8 @@ pub trait Services: Subcommand {
 
 /// A durable, linearizable key/value database that Redis clients talk to.
 ///
-/// Start a cluster on this machine with `kontiki up`, then use any Redis client, gRPC, or
-/// the commands below. Exit codes: 0 yes, 1 no (an absent key, say), 2 trouble.
+/// Start a cluster on this machine with `kontiki up`, then use any Redis client, gRPC, or the
+/// commands below. Exit codes: 0 yes, 1 no (an absent key, say), 2 an error.
 #[derive(Debug, Parser)]
 #[command(name = "kontiki", version = VERSION, propagate_version = true)]
 struct Args<S: Services> {
@@ -49,7 +49,7 @@ enum Command<S: Services> {
     Database(Box<DatabaseCommand>),
     #[command(flatten)]
     Service(S),
-    /// Look into a node's log on disk.
+    /// Inspect a node's write-ahead log.
     Wal(wal::WalArgs),
     /// Print a completion script for a shell.
     Completions {
@@ -74,7 +74,7 @@ enum DatabaseCommand {
     Del(data::DelArgs),
     /// List keys and values by prefix.
     List(data::ListArgs),
-    /// Store a value only if the key still holds what you expect.
+    /// Compare and set: store a value only if the key is as expected.
     Cas(data::CasArgs),
     // The pages of these are where their arguments are: longer, with examples.
     Txn(txn::TxnArgs),
@@ -90,15 +90,15 @@ enum DatabaseCommand {
     Restore(backup::restore::RestoreArgs),
     Recover(recover::RecoverArgs),
     Import(import::ImportArgs),
-    /// Change who belongs to the cluster, or who leads it.
+    /// Change the membership, or transfer leadership.
     Member(member::MemberArgs),
     // Its page is where its arguments are.
     Shard(shard::ShardArgs),
-    /// Say who may use the cluster, and what they may do.
+    /// Manage users and their permissions.
     User(user::UserArgs),
     /// Make certificates for nodes and clients.
     Cert(cert::CertArgs),
-    /// Look at or change what the cluster as a whole has agreed on.
+    /// Show or change the cluster's lease policy and zone rules.
     Cluster(cluster::ClusterArgs),
 }
 

@@ -15,14 +15,14 @@ use crate::date::Date;
 use crate::error::Hint;
 use crate::up::SHAPE_FILE;
 
-/// Make a new cluster of what is left when the majority of the old one is lost for good.
+/// Build a new cluster from the surviving nodes after a permanent loss of quorum.
 ///
-/// Of the given nodes' directories the one that knows the most is copied to a new place, where it
-/// begins a cluster of one node. Writes that only the lost nodes had are gone: this command says what
-/// may be missing. The old directories are not changed. None of the nodes may run.
+/// The directory with the longest log is copied, and the copy becomes a single-node cluster. Writes
+/// that only the lost nodes had are gone: this command reports what may be missing. The old
+/// directories are not changed. All nodes must be stopped.
 ///
-/// If the data was in several groups, each is taken from the directory that knows the most of it, and
-/// the new cluster has everything in one.
+/// In a sharded cluster, each group is taken from the directory with its longest log, and the new
+/// cluster has all data in one group.
 ///
 /// As long as a majority may come back, wait for it: then nothing is lost.
 #[derive(Args, Clone, Debug)]
@@ -33,13 +33,14 @@ use crate::up::SHAPE_FILE;
 To go on with several nodes, start others that join it, with empty directories:
   kontiki serve --node-id 4 --data-dir /data/node-4 --join HOST:7379")]
 pub(crate) struct RecoverArgs {
-    /// Data directories of nodes that are left, or the one of a `kontiki up`
+    /// Data directories of the surviving nodes, or the directory of a `kontiki up`
     #[arg(required = true, value_name = "DIR")]
     from: Vec<PathBuf>,
-    /// The directory of the new cluster's node: made by this command
+    /// The data directory to create for the new cluster's node
     #[arg(long, value_name = "DIR")]
     into: PathBuf,
-    /// Go on although the given nodes are a majority, which could just be started, or have nothing of some keys
+    /// Continue even if the given nodes are a majority, which could just be started, or lack some
+    /// slots
     #[arg(long)]
     force: bool,
 }

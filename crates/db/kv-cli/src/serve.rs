@@ -28,7 +28,7 @@ use frontends::Frontends;
 /// The name of this module in log lines and in `--log-level` filters.
 const LOG_TARGET: &str = "kontiki::serve";
 
-const INVALID: &str = "the configuration does not make sense";
+const INVALID: &str = "the configuration is invalid";
 
 /// Runs one node: alone by default, else as a member of a cluster.
 ///
@@ -143,8 +143,8 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
             .unwrap_or("no reason was given")
             .to_owned();
         bail!(Hint::new(
-            format!("node {id} cannot go on: {reason}"),
-            "its data is in order up to that point"
+            format!("node {id} cannot continue: {reason}"),
+            "its data is intact up to that point"
         ));
     }
     // Leadership is transferred while the frontends still answer.
@@ -207,7 +207,7 @@ fn allow_many_files() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(target: LOG_TARGET, "the limit of open files stays as it is: {error}");
+        tracing::warn!(target: LOG_TARGET, "cannot raise the limit of open files: {error}");
     }
 }
 

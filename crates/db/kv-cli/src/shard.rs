@@ -33,18 +33,18 @@ pub(crate) use sizing::{ShownSizing, spread};
 /// The polling interval for the number of migrating slots.
 const PERIOD: Duration = Duration::from_millis(25);
 
-/// Spread the data over several groups of nodes
+/// Shard the data over several Raft groups
 ///
 /// Every key belongs to one of 16,384 hash slots, and every slot to a group, which is led by one
-/// of its nodes. Slots move while they serve; clients notice nothing.
+/// of its nodes. Slots migrate online, transparently to clients.
 ///
-///   kontiki shard join 2 --nodes 1,2,3     another group on the same nodes, with another leader
-///   kontiki shard query                    who has what
-///   kontiki shard move 0-99,12182 1        these slots to group 1
-///   kontiki shard place 2 --nodes 2,3,4    group 2 to other nodes, while it serves
-///   kontiki shard balance --nodes          every node gets its part of the groups
-///   kontiki shard drain 3                  node 3 has none, and may go
-///   kontiki shard leave 2                  everything back to the others
+///   kontiki shard join 2 --nodes 1,2,3     add a group on the same nodes, with another leader
+///   kontiki shard query                    show the slots of each group
+///   kontiki shard move 0-99,12182 1        move these slots to group 1
+///   kontiki shard place 2 --nodes 2,3,4    move the replicas of group 2 to other nodes
+///   kontiki shard balance --nodes          spread the replicas evenly over the nodes
+///   kontiki shard drain 3                  move the replicas off node 3, before its removal
+///   kontiki shard leave 2                  remove group 2; its slots go to the others
 #[derive(Args, Clone, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ShardArgs {
@@ -72,21 +72,21 @@ enum Command {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Take a group in, and give it its share.
+    /// Add a group, and migrate its share of the slots to it.
     Join {
         #[command(flatten)]
         join: JoinArgs,
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Choose the nodes that have a group's replicas; it serves meanwhile.
+    /// Move a group's replicas to the given nodes, online.
     Place {
         #[command(flatten)]
         place: PlaceArgs,
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Spread the slots of a group over the others.
+    /// Remove a group, and migrate its slots to the others.
     Leave {
         /// Its number
         group: u64,
@@ -100,14 +100,15 @@ enum Command {
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Make all shares equal, give or take one.
+    /// Spread the slots evenly over the groups.
     Balance {
         #[command(flatten)]
         balance: BalanceArgs,
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Have other nodes take over all groups of a node but the first; `kontiki member remove` lets it go then.
+    /// Move a node's replicas, except that of group 1, to other nodes, before `kontiki member
+    /// remove`.
     Drain {
         #[command(flatten)]
         drain: DrainArgs,
@@ -124,18 +125,18 @@ enum Command {
 /// A change that is only looked at.
 #[derive(Clone, Debug, Subcommand)]
 enum Planned {
-    /// Take a group in
+    /// Add a group
     Join(JoinArgs),
-    /// Spread the slots of a group over the others
+    /// Remove a group, and migrate its slots to the others
     Leave {
         /// Its number
         group: u64,
     },
-    /// Give slots to a group
+    /// Assign slots to a group
     Move(MoveArgs),
-    /// Make all shares equal; the same as no command
+    /// Spread the slots evenly over the groups; the same as no command
     Balance(BalanceArgs),
-    /// Have other nodes take over all groups of a node but the first
+    /// Move a node's replicas, except that of group 1, to other nodes
     Drain(DrainArgs),
 }
 
@@ -143,14 +144,15 @@ enum Planned {
 struct JoinArgs {
     /// Its number, from 2
     group: u64,
-    /// The nodes that have its replicas [default: those that have least, in different zones]
+    /// The nodes that have its replicas [default: those with the fewest replicas, in different
+    /// zones]
     #[arg(long, value_delimiter = ',', value_name = "ID,..")]
     nodes: Vec<u64>,
-    /// How many nodes [default: 3, or as many as there are]
+    /// Number of replicas [default: 3, or as many nodes as there are]
     #[arg(long, conflicts_with = "nodes", value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
-    /// So many groups at once, numbered from GROUP on
+    /// Add this many groups, numbered from GROUP
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     count: u32,
 }
@@ -166,17 +168,17 @@ struct PlaceArgs {
 
 #[derive(Args, Clone, Debug, Default)]
 struct BalanceArgs {
-    /// Equal loads from now on, not equal numbers of slots
+    /// From now on, balance the groups' load instead of their slot counts
     #[arg(long)]
     by_load: bool,
-    /// With --by-load: as many groups as there is work for, such as 1-8; they come and go by themselves
+    /// With --by-load: add and remove groups automatically, within a range such as 1-8
     #[arg(long, requires = "by_load", value_name = "FEWEST-MOST")]
     groups: Option<sizing::Range>,
-    /// With --groups: another one comes when each has so many requests a second [default: 100000]
+    /// With --groups: add a group when each serves this many requests a second [default: 100000]
     #[arg(long, requires = "groups", value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u64).range(Sizing::REQUESTS_MIN..))]
     group_requests: Option<u64>,
-    /// With --groups: another one comes when each has so much data [default: 16GiB]
+    /// With --groups: add a group when each holds this much data [default: 16GiB]
     #[arg(long, requires = "groups", value_name = "SIZE")]
     group_size: Option<ByteSize>,
     /// Spread the replicas of groups over nodes and zones, not slots over groups
@@ -202,13 +204,13 @@ struct DrainArgs {
 struct MoveArgs {
     /// Such as `0-8191` or `12182`
     slots: SlotSet,
-    /// To whom
+    /// The target group
     group: u64,
 }
 
 #[derive(Args, Clone, Debug)]
 struct WayArgs {
-    /// Return at once; the slots move by themselves
+    /// Return at once; the migration continues in the background
     #[arg(long)]
     detach: bool,
     #[command(flatten)]
@@ -497,7 +499,7 @@ fn table(configuration: &Configuration) -> String {
         text += &format!(", {by}");
     }
     if configuration.unsettled > 0 {
-        text += &format!(", {} slots on their way", configuration.unsettled);
+        text += &format!(", {} slots migrating", configuration.unsettled);
     }
     for line in about_nodes(configuration) {
         text += &format!("\n{line}");
@@ -551,7 +553,7 @@ pub(crate) fn about_nodes(configuration: &Configuration) -> Vec<String> {
         counts.map(move |(node, count)| format!("node {node} {does} {}", counted(count, "replica")))
     });
     let new = configuration.newcomers.iter().map(|node| {
-        format!("node {node} is new: it gets its part when it votes, all nodes with replicas are up, and nothing moves")
+        format!("node {node} is new: it gets its share of replicas when it votes, all nodes with replicas are up, and nothing moves")
     });
     let drained = configuration.drained.iter();
     let drained = drained.map(|node| format!("node {node} is drained"));

@@ -14,7 +14,7 @@ use crate::client::committed;
 use crate::error::Hint;
 use crate::fence::WriterArgs;
 
-/// Compare what keys hold, then run one list of operations or the other.
+/// Run an atomic transaction: comparisons, then one of two lists of operations.
 ///
 /// The script has the format of `etcdctl txn`: comparisons, an empty line, the operations to run if
 /// all hold, an empty line, the operations to run otherwise. It runs atomically. Prints SUCCESS or

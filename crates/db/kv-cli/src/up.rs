@@ -46,13 +46,14 @@ const EVENTS_MAX: usize = 64;
 /// starts the same cluster again. Ctrl-C stops it.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct UpArgs {
-    /// How many nodes; three survive the loss of one [default: 3, or what the directory has]
+    /// Number of nodes; three survive the loss of one [default: 3, or what the directory has]
     #[arg(long, env = "KONTIKI_NODES", value_name = "N")]
     nodes: Option<u16>,
-    /// Spread the data over so many groups, each led by one of the nodes [default: 1, or what the directory has]
+    /// Number of shards (Raft groups), each led by one of the nodes [default: 1, or what the
+    /// directory has]
     #[arg(long, env = "KONTIKI_GROUPS", value_name = "G", value_parser = clap::value_parser!(u64).range(1..=1_000))]
     groups: Option<u64>,
-    /// Where the nodes' data lives
+    /// Data directory of the cluster
     #[arg(
         long,
         env = "KONTIKI_DATA_DIR",
@@ -60,7 +61,7 @@ pub(crate) struct UpArgs {
         value_name = "DIR"
     )]
     data_dir: std::path::PathBuf,
-    /// Where Redis clients connect
+    /// The first node's port for Redis clients
     #[arg(
         long,
         env = "KONTIKI_RESP_PORT",
@@ -68,7 +69,7 @@ pub(crate) struct UpArgs {
         value_name = "PORT"
     )]
     resp_port: u16,
-    /// Where gRPC clients and the other nodes connect
+    /// The first node's port for gRPC clients and the other nodes
     #[arg(
         long,
         env = "KONTIKI_GRPC_PORT",
@@ -76,7 +77,7 @@ pub(crate) struct UpArgs {
         value_name = "PORT"
     )]
     grpc_port: u16,
-    /// Where metrics and health are served
+    /// The first node's port for the console, metrics and health checks
     #[arg(
         long,
         env = "KONTIKI_HTTP_PORT",
@@ -84,14 +85,14 @@ pub(crate) struct UpArgs {
         value_name = "PORT"
     )]
     http_port: u16,
-    /// Where clients that send lines connect, as `nc` does [default: nowhere]
+    /// The first node's port for the line protocol, for clients such as `nc` [default: off]
     #[arg(long, env = "KONTIKI_LINE_PORT", value_name = "PORT")]
     line_port: Option<u16>,
-    /// How leaders answer reads without asking the others; the cluster keeps it, and `kontiki
-    /// cluster lease` shows and changes it [default: as it is, at first promised]
+    /// The lease policy for linearizable reads. The cluster stores it; see `kontiki cluster lease`
+    /// [default: the stored one, initially promised]
     #[arg(long, env = "KONTIKI_LEASE", value_name = "POLICY")]
     lease: Option<Policy>,
-    /// Zones that the nodes are in, one after the other and around again: to try what they do
+    /// Assign these zones to the nodes round-robin, to try zone rules on one machine
     #[arg(
         long,
         env = "KONTIKI_ZONES",
@@ -99,7 +100,7 @@ pub(crate) struct UpArgs {
         value_name = "NAME,.."
     )]
     zones: Vec<String>,
-    /// Encrypt everything, with certificates that are made in the data directory
+    /// Enable TLS on every port, with certificates that are generated in the data directory
     #[arg(long, env = "KONTIKI_TLS")]
     tls: bool,
     /// Arguments for every node, after `--`: see `kontiki serve --help`
@@ -256,10 +257,10 @@ impl Cluster {
         };
         if timeout(STOP_MAX, orderly).await.unwrap_or(false) {
             if in_order == all {
-                println!("stopped: every node ended in order");
+                println!("stopped: every node shut down cleanly");
             } else {
                 println!(
-                    "stopped: {in_order} of {all} nodes ended in order; the data of all is safe"
+                    "stopped: {in_order} of {all} nodes shut down cleanly; the data of all is safe"
                 );
             }
             return Ok(ExitCode::SUCCESS);
@@ -270,7 +271,7 @@ impl Cluster {
         }
         while events.recv().await.is_some() {}
         bail!(Hint::new(
-            format!("{stuck} nodes did not stop in order and were killed"),
+            format!("{stuck} nodes did not shut down in time and were killed"),
             "their data is safe, as after a crash; --log-level info shows what they wait for"
         ));
     }

@@ -31,10 +31,10 @@ enum Look {
         #[arg(long)]
         full: bool,
     },
-    /// Read the whole log as a start would, and say what it holds or where it is damaged.
+    /// Verify the log as at startup, and print a summary or the position of the damage.
     ///
     /// Nothing is locked or changed. It takes as much memory as the log is long. Exit code 0: the
-    /// log is sound; 2: it is not.
+    /// log is intact; 2: it is not.
     Check {
         /// A node's data directory, or the log's directory in it.
         dir: PathBuf,

@@ -99,7 +99,7 @@ impl ServiceError {
             Self::Tls(error) => error.hint(),
             Self::Users { .. } => {
                 "--users names gRPC ports of its nodes; a node's certificate in --tls-dir will do to ask them, or \
-                 KONTIKI_USER with the right to `acl|dryrun`"
+                 KONTIKI_USER with permission for `acl|dryrun`"
             }
         }
     }

@@ -36,7 +36,7 @@ pub(super) enum Failure {
     Busy(#[from] Busy),
     #[error("the key's values would exceed {VALUE_BYTES_MAX} bytes in all")]
     Full,
-    #[error("others change the key again and again: try later")]
+    #[error("too many concurrent changes of the key: try later")]
     Contended,
     #[error("storage failed: {0}")]
     Storage(#[from] EngineError),

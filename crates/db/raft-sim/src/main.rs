@@ -1,4 +1,4 @@
-//! `cargo xtask sim raft|leases|everywhere|zones|doze|database`: see [`sim::scenario::main`].
+//! `cargo xtask sim raft|leases|everywhere|zones|quiesce|database`: see [`sim::scenario::main`].
 //!
 //! `--regions N` measures lease policies between distant regions instead, with N clients.
 //! `--explore N` checks every run of N steps with read leases.

@@ -398,7 +398,7 @@ pub fn failover(policy: LeasePolicy) -> Failover {
         }
         regions.run_for(Duration::from_millis(1));
     }
-    let (since, leader) = found.expect("somebody else leads after a while");
+    let (since, leader) = found.expect("another node leads after a while");
     let buckets = usize::try_from(TICKS).expect("a few seconds") / 10;
     let series = |write: bool| {
         let mut series = vec![0; buckets];

@@ -30,13 +30,13 @@ pub enum ProposeError {
         bytes_max: usize,
     },
     /// Leadership is being handed over.
-    #[error("leadership is being handed to {to}: try again there")]
+    #[error("leadership is being transferred to {to}: try again there")]
     Transferring {
         /// To whom.
         to: NodeId,
     },
     /// An earlier leader may still have a lease, and this group waits it out.
-    #[error("an earlier leader's lease isn't over yet: try again")]
+    #[error("an earlier leader's lease has not expired yet: try again")]
     LeaseWait,
 }
 
@@ -50,7 +50,7 @@ pub enum MembershipError {
         hint: Option<NodeId>,
     },
     /// Leadership is being handed over.
-    #[error("leadership is being handed to {to}: try again there")]
+    #[error("leadership is being transferred to {to}: try again there")]
     Transferring {
         /// To whom.
         to: NodeId,
@@ -95,7 +95,7 @@ pub enum TransferError {
     #[error("no other voter answers")]
     NoTarget,
     /// A transfer is in progress.
-    #[error("leadership is being handed to {to} already")]
+    #[error("leadership is being transferred to {to} already")]
     InProgress {
         /// To whom.
         to: NodeId,

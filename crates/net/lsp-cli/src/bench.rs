@@ -30,10 +30,9 @@ const LATENCY_US_MAX: u64 = 60_000_000;
 
 /// Measure messages a second and round trips against `kontiki lsp echo`.
 ///
-/// Without an address, the echo server runs in this process, on loopback. Latency is that
-/// of the echo: there and back. With --rate, it counts from when a message was due, so
-/// that a stall is not hidden by what wasn't sent meanwhile. Ctrl-C stops sending and shows
-/// what was measured until then.
+/// Without an address, the echo server runs in this process, on loopback. Latency is the round
+/// trip. With --rate, it counts from each message's scheduled time, so a stall is not hidden
+/// (coordinated omission). Ctrl-C stops sending and shows what was measured until then.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BenchArgs {
     /// The echo server's address; without it, one is started in this process

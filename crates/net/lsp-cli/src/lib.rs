@@ -169,7 +169,7 @@ struct ServerArgs {
     /// The server's address, such as 127.0.0.1:7700
     #[arg(value_name = "ADDRESS")]
     server: String,
-    /// Talk to the server with this key and to no other; implies version 2
+    /// Pin the server's public key; implies version 2
     #[arg(long, value_parser = public_key, value_name = "HEX")]
     server_key: Option<PublicKey>,
 }
@@ -186,7 +186,7 @@ impl ServerArgs {
         Client::connect(first, config).await.map_err(|error| {
             anyhow!(error).context(Hint::new(
                 format!("cannot connect to {}", self.server),
-                "is `kontiki lsp echo` or `recv` running there, and is UDP let through?",
+                "is `kontiki lsp echo` or `recv` running there, and does the firewall allow UDP?",
             ))
         })
     }

@@ -62,7 +62,7 @@ async fn lines(server: &Server, signals: &mut Signals) -> Result<ExitCode> {
     let more = if left < LEFT_MESSAGES_MAX {
         ""
     } else {
-        "; more were on their way, and are lost"
+        "; more were in flight, and are lost"
     };
     eprintln!("received {}{more}", counted(printed.messages));
     Ok(delivery.code())
@@ -183,7 +183,7 @@ async fn receive_file(
                 }
             },
             (Some(file), Ok(piece)) if file.from == id => file.take(&piece)?,
-            (Some(_), Ok(_)) => refuse(server, id, "another file is on its way").await?,
+            (Some(_), Ok(_)) => refuse(server, id, "another file is being received").await?,
             (Some(file), Err(end)) if file.from == id => {
                 bail!("after {} of {} bytes: {end}", file.bytes, file.expected)
             }

@@ -81,7 +81,7 @@ impl MinerArgs {
 enum MinerCommand {
     /// Run a pool's server.
     Server(Box<ServerArgs>),
-    /// Work for a pool.
+    /// Run a pool's worker.
     Worker(WorkerArgs),
     /// Find the nonce that gives the smallest hash; prints `Result HASH NONCE`, or
     /// `Disconnected`.
@@ -346,7 +346,7 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
     worked.with_context(|| {
         Hint::new(
             format!("no work from {name}"),
-            "is `kontiki miner server` running there, and is UDP let through?",
+            "is `kontiki miner server` running there, and does the firewall allow UDP?",
         )
     })?;
     Ok(ExitCode::SUCCESS)
@@ -404,7 +404,7 @@ async fn ask(job: &Job, server: &str) -> Result<Asked> {
         Err(error @ AskError::Connect(lsp::ConnectError::NoAnswer { .. })) => {
             let hint = Hint::new(
                 format!("cannot reach a server at {server}"),
-                "is `kontiki miner server` running there, and is UDP let through?",
+                "is `kontiki miner server` running there, and does the firewall allow UDP?",
             );
             error::print(&anyhow::Error::from(error).context(hint));
             Ok(Asked::Unreachable)

@@ -114,7 +114,10 @@ async fn a_backup_during_writes_shows_one_moment_and_is_restored_whole() {
     let client = client_of((0..3).map(|at| new.grpc(at)));
     let mut after = all(&client).await;
     let pairs = after.split_off(&b"pair:"[..]);
-    assert!(after == before, "keys that nobody wrote meanwhile differ");
+    assert!(
+        after == before,
+        "keys that were not written meanwhile differ"
+    );
     assert!(!pairs.is_empty());
     for (key, (value, ..)) in &pairs {
         let mut other = key.clone();
@@ -154,7 +157,7 @@ async fn a_backup_survives_the_death_of_every_node_that_could_send_it() {
     let part = directory.path().join("backup.part");
     let mut backup = loop {
         let mut backup = Process::start(&args, &directory.path().join("backup.log"));
-        wait_until("it is under way", || {
+        wait_until("it is in progress", || {
             backup.has_ended() || fs::metadata(&part).is_ok_and(|part| part.len() > 1 << 20)
         });
         // On a fast machine it may have finished already.
@@ -171,7 +174,7 @@ async fn a_backup_survives_the_death_of_every_node_that_could_send_it() {
     backup.signal(Signal::CONT);
     assert_eq!(backup.wait(), Some(0));
     let told = fs::read_to_string(directory.path().join("backup.log")).unwrap();
-    assert!(told.contains("beginning again"), "{told}");
+    assert!(told.contains("restarting the backup"), "{told}");
     let (out, _) = said(&run(&["backup", "check", &file]), &["check"], 0);
     // The keys, and the answer to the client's last write.
     assert!(out.starts_with("sound: 241 records"), "{out}");
@@ -218,7 +221,10 @@ async fn a_restore_that_is_interrupted_leaves_an_empty_cluster() {
         let args = ["restore", &file, "--endpoint", &cluster.endpoints()].map(str::to_owned);
         let mut restore = Process::start(&args, &directory.path().join("restore.log"));
         wait_for_keys(&cluster, 0, 5).await;
-        assert!(all(&client).await.is_empty(), "nobody sees a part");
+        assert!(
+            all(&client).await.is_empty(),
+            "no partial restore is visible"
+        );
         let refused = redis::cmd("SET")
             .arg("key")
             .arg("value")
@@ -300,7 +306,7 @@ fn bad_places_and_bad_backups_are_refused_with_what_to_do() {
     );
     refused(
         &["backup", "ftp://host/x"],
-        &["ftp:// is no place", "s3://"],
+        &["ftp:// is not a supported", "s3://"],
     );
     refused(&["backup", "s3://bucket"], &["names no object"]);
     refused(

@@ -94,7 +94,7 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     let done = breaker.stop().await;
     let locks = load.held.check();
     let mut summary = summary(&load, &done, &beside);
-    summary.push_str(&format!("{locks} times somebody took a lock.\n"));
+    summary.push_str(&format!("{locks} lock acquisitions.\n"));
     println!("\n{summary}");
 
     if let Some(kept) = &kept {

@@ -306,5 +306,5 @@ async fn scenario_5_two_followers_alone_elect_no_leader_and_serve_nothing() {
             assert_eq!((reply.success, &*reply.data), (false, "FAIL"), "{request}");
         }
     }
-    assert_eq!(told(&five, LEADS), leads, "nobody was elected");
+    assert_eq!(told(&five, LEADS), leads, "no leader was elected");
 }

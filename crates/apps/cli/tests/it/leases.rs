@@ -62,7 +62,7 @@ async fn next_leader(cluster: &Cluster, old: usize) -> usize {
                 return usize::try_from(status.node_id).unwrap() - 1;
             }
         }
-        assert!(started.elapsed() < DEADLINE, "nobody else leads");
+        assert!(started.elapsed() < DEADLINE, "no other node leads");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

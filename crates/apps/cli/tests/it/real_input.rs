@@ -114,7 +114,7 @@ async fn check(cluster: &Cluster, words: &[String]) {
     assert_eq!(
         first.len(),
         words.len(),
-        "nothing is there that nobody wrote"
+        "nothing is there that no client wrote"
     );
     for at in 1..cluster.len() {
         let other = contents(cluster, at).await;

@@ -135,7 +135,7 @@ fn every_listener_trusts_only_its_own_ca() {
     cluster.kill_node(2);
     let args = [flag(&others.node("node"))];
     cluster.start_node_with(2, &args);
-    wait_until("the stranger is refused", || {
+    wait_until("the untrusted node is refused", || {
         log_of(directory.path(), 2).contains("is unreachable")
     });
     let log = log_of(directory.path(), 2);

@@ -157,8 +157,8 @@ fn a_user_who_loses_permissions_in_the_cluster_is_refused_by_its_services() {
     change(&["remove", "ann"]);
     assert_eq!(submit.wait(), Some(2));
     let log = fs::read_to_string(log).unwrap();
-    assert!(log.contains("ann is no user of the cluster"), "{log}");
-    assert!(list(&ann).contains("ann is no user of the cluster"));
+    assert!(log.contains("ann is not a user of the cluster"), "{log}");
+    assert!(list(&ann).contains("ann is not a user of the cluster"));
     assert!(list(&root).contains("wordcount"));
 }
 

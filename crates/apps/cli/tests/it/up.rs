@@ -143,7 +143,10 @@ fn a_node_that_dies_is_reported_and_the_others_serve_on() {
     });
     up.process.signal(Signal::INT);
     let stopped = up.process.wait_for_line("stopped").unwrap();
-    assert!(stopped.contains("1 of 3 nodes ended in order"), "{stopped}");
+    assert!(
+        stopped.contains("1 of 3 nodes shut down cleanly"),
+        "{stopped}"
+    );
     assert_eq!(up.process.wait(), Some(0));
 }
 

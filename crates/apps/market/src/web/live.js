@@ -32,7 +32,7 @@ document.addEventListener('change', (event) => {
   if (event.target.hasAttribute('data-review')) review(event.target.form);
 });
 
-// A form that is on its way isn't sent twice; the server would know, but people wonder.
+// A form that is in flight isn't sent twice; the server would know, but people wonder.
 document.addEventListener('submit', (event) => {
   const form = event.target;
   const question = event.submitter?.dataset.confirm;
@@ -91,7 +91,7 @@ if (after !== undefined) {
     }
   };
   listen();
-  // Browsers make six connections to a server: tabs that nobody looks at would take them all.
+  // Browsers make six connections to a server: hidden tabs would take them all.
   document.addEventListener('visibilitychange', () => {
     live.close();
     if (!document.hidden) listen();

@@ -105,15 +105,14 @@ impl StorageError {
             (Self::Away { .. }, _) => "check the network",
             (_, "s3") => {
                 "the coordinator and every worker need AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, \
-                 or another way in, with the right to read, write, list and delete"
+                 or other credentials, with permission to read, write, list and delete"
             }
             (_, "gs") => {
-                "the coordinator and every worker need GOOGLE_SERVICE_ACCOUNT, or another way in, \
-                 with the right to read, write, list and delete"
+                "the coordinator and every worker need GOOGLE_SERVICE_ACCOUNT, or other credentials, with permission to read, write, list and delete"
             }
             _ => {
                 "the coordinator and every worker need AZURE_STORAGE_ACCOUNT_NAME and \
-                 AZURE_STORAGE_ACCOUNT_KEY, or another way in, with the right to read, write, list \
+                 AZURE_STORAGE_ACCOUNT_KEY, or other credentials, with permission to read, write, list \
                  and delete"
             }
         })

@@ -216,7 +216,7 @@ impl Storage for Objects {
         if created == Created::Existed && self.len(name)?.is_none() {
             return Err(StorageError::Away {
                 location: self.location.clone(),
-                reason: format!("somebody else is creating {name}"),
+                reason: format!("another writer is creating {name}"),
             });
         }
         Ok(created)

@@ -16,7 +16,7 @@ macro_rules! array {
         pub(crate) fn $decode(bytes: &[u8]) -> Result<Vec<$number>, Status> {
             let (numbers, rest) = bytes.as_chunks();
             if !rest.is_empty() {
-                return Err(Status::invalid_argument("an array is cut off"));
+                return Err(Status::invalid_argument("an array is truncated"));
             }
             Ok(numbers
                 .iter()
@@ -40,7 +40,7 @@ pub(crate) fn to_u128(bytes: &[u8]) -> Result<u128, Status> {
     let bytes = bytes.try_into();
     bytes
         .map(u128::from_le_bytes)
-        .map_err(|_| Status::invalid_argument("a total is cut off"))
+        .map_err(|_| Status::invalid_argument("a total is truncated"))
 }
 
 #[cfg(test)]

@@ -347,7 +347,7 @@ impl Pool {
             match tokio::time::timeout(self.lease, ping).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(status)) => return status,
-                Err(_) => return Status::deadline_exceeded("no sign of life"),
+                Err(_) => return Status::deadline_exceeded("no heartbeat"),
             }
         }
     }

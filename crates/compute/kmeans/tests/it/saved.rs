@@ -234,7 +234,7 @@ fn packed_points_are_read_to_the_last_frame() {
     check(&world, "p.csv", &packed, &Reading::default());
     // The frame has one block, and its end is missing.
     let cut = &pack(text.as_bytes());
-    refused(&world, "p.csv.lz4", &cut[..cut.len() - 4], "is cut off");
+    refused(&world, "p.csv.lz4", &cut[..cut.len() - 4], "is truncated");
 }
 
 #[test]

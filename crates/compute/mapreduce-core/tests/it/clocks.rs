@@ -112,7 +112,7 @@ fn a_job_ends_at_its_deadline_or_without_workers() {
     bench.wait(60 * SECOND - MS);
     assert_eq!(bench.job.outcome(), None);
     bench.wait(MS);
-    assert!(bench.job.outcome().is_some(), "nobody came");
+    assert!(bench.job.outcome().is_some(), "no worker came");
 }
 
 #[test]

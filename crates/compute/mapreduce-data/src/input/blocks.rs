@@ -408,10 +408,9 @@ impl Reader {
                 return Err(InputError::Malformed {
                     location: self.location.clone(),
                     offset: self.position + (start + quote) as u64,
-                    reason:
-                        "a field opens with a quote here, and none closes it: mend it, or read \
+                    reason: "a field opens with a quote here, and none closes it: fix it, or read \
                              lines whatever their quotes (--format text)"
-                            .to_owned(),
+                        .to_owned(),
                 });
             }
             return Err(self.too_long(self.position + start as u64));

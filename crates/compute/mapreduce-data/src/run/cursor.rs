@@ -262,7 +262,7 @@ fn unpack(packed: &[u8], unpacked: usize, into: &mut Vec<u8>, at: u64) -> Result
     into.resize(unpacked, 0);
     match lz4_flex::block::decompress_into(packed, into) {
         Ok(len) if len == unpacked => Ok(()),
-        Ok(_) => Err(corrupt(at, "a packed block is shorter than it says")),
+        Ok(_) => Err(corrupt(at, "a compressed block is shorter than it says")),
         Err(error) => Err(corrupt(at, format!("a packed block: {error}"))),
     }
 }

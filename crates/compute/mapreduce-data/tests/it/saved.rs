@@ -99,10 +99,10 @@ fn packing_is_known_by_content() {
         assert_eq!(found, ["be\t2", "or\t2", "to\t4"], "{name}");
     }
     for (name, bytes, part) in [
-        ("cut.bz2", &bzip2[..bzip2.len() - 4], "is cut off"),
-        ("cut.gz", &gzip[..gzip.len() - 4], "is cut off"),
+        ("cut.bz2", &bzip2[..bzip2.len() - 4], "is truncated"),
+        ("cut.gz", &gzip[..gzip.len() - 4], "is truncated"),
         // Behind its only block.
-        ("cut.lz4", &lz4[..lz4.len() - 4], "is cut off"),
+        ("cut.lz4", &lz4[..lz4.len() - 4], "is truncated"),
         ("a.xlsx", &b"PK\x03\x04...."[..], "save the sheet as CSV"),
         ("a.xz", b"\xfd7zXZ\0..", "xz -dk"),
     ] {

@@ -54,7 +54,7 @@ fn sim_finds_early_visibility() {
     // Of commits, or of the very epoch.
     let expected = [
         (DURABLE, "is published and not in the journal"),
-        (SPEAKS, "which nobody has opened"),
+        (SPEAKS, "which no coordinator has opened"),
     ];
     finds(PlantedBug::EarlyVisibility, &expected, 20);
 }
@@ -108,7 +108,7 @@ fn sim_finds_a_reduce_that_read_something_else() {
 
 #[test]
 fn sim_finds_a_coordinator_that_speaks_early() {
-    let expected = [(SPEAKS, "which nobody has opened")];
+    let expected = [(SPEAKS, "which no coordinator has opened")];
     finds(PlantedBug::SpeaksEarly, &expected, 20);
 }
 

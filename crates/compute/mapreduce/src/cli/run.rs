@@ -99,7 +99,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
             Ok(false) => {}
             Ok(true) => {
                 let output = storage.location();
-                eprintln!("note: removed what a run that was cut short had left in {output}");
+                eprintln!("note: removed what an interrupted run had left in {output}");
             }
             Err(error) => {
                 scratch.leave();
@@ -227,11 +227,11 @@ impl Processes<'_> {
             result = run_steps(&mut client, steps, started, || accepted.notify_one()) => result,
             error = scheduled => Err(Error::new("cannot run the workers").because(error)),
             () = coordinator.given_up() => {
-                Err(Error::new("the job was given up: its coordinator can't go on, see above"))
+                Err(Error::new("the job was abandoned: its coordinator cannot continue, see above"))
             }
             signal = asked.wait_for(Option::is_some) => {
                 let signal = signal.ok().and_then(|signal| *signal).unwrap_or("its end");
-                Err(Error::new(format!("interrupted by {signal}: the job was given up")))
+                Err(Error::new(format!("interrupted by {signal}: the job was abandoned")))
             }
         };
         for worker in &supervised {

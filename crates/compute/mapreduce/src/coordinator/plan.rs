@@ -27,7 +27,7 @@ pub(crate) fn plan(
     let id = request.id.take().unwrap_or_else(|| new_id("j"));
     if !publish::is_id(&id) {
         return Err(Error::new(
-            "a job's name has up to 32 small letters and digits",
+            "a job's name has up to 32 lowercase letters and digits",
         ));
     }
     let storage = storage::open(&request.output)?;

@@ -165,7 +165,7 @@ pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Resu
             return Err(not_empty(location));
         }
         if let Some(other) = &claimant {
-            let what = format!("job {other} is writing to {location}, or was cut short");
+            let what = format!("job {other} is writing to {location}, or was interrupted");
             return Err(Error::new(what).hint(
                 "choose another --output; if that job runs no more, add --overwrite to take its place",
             ));

@@ -154,7 +154,7 @@ fn a_coordinator_that_cannot_go_on_ends_the_run() {
     let killed = Command::new("kill").args(["-KILL", &coordinator]).status();
     assert!(killed.unwrap().success());
     let said = failed(&run.wait_with_output().unwrap());
-    assert!(said.contains("its coordinator can't go on"), "{said}");
+    assert!(said.contains("its coordinator cannot continue"), "{said}");
     assert!(!lab.output().join("_kontiki/attempts").exists());
 }
 

@@ -65,7 +65,7 @@ impl Trap {
             .changed
             .wait_timeout_while(state, timeout, is_set)
             .unwrap();
-        assert!(!waited.timed_out(), "nobody wrote {}", self.name);
+        assert!(!waited.timed_out(), "{} was not written", self.name);
         self.path.lock().unwrap().clone()
     }
 
@@ -290,5 +290,5 @@ fn stores_that_cannot_be_used_are_refused_at_once_and_in_one_line() {
     let refused = "access to s3://lab/out was refused (403 Forbidden, AccessDenied)\n";
     assert!(text.contains(refused), "{text}");
     assert!(text.contains("AWS_ACCESS_KEY_ID"), "{text}");
-    assert_eq!(store.requests(), before, "nobody was let in");
+    assert_eq!(store.requests(), before, "no request was authorized");
 }

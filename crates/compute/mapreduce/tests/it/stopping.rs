@@ -58,7 +58,7 @@ fn the_next_run_takes_over_what_a_killed_one_left() {
     succeeded(&next);
     let said = String::from_utf8_lossy(&next.stderr);
     assert!(
-        said.contains("note: removed what a run that was cut short"),
+        said.contains("note: removed what an interrupted run"),
         "{said}"
     );
     assert_eq!(lab.lines(), lab.expected_words());

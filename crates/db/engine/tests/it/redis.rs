@@ -94,7 +94,7 @@ fn answer_of(reply: Reply, name: &str) -> Answer {
             name.to_lowercase()
         )),
         (Reply::Error(error), _) => Answer::Error(format!("ERR {error}")),
-        (other, _) => panic!("nobody asked for {other:?}"),
+        (other, _) => panic!("unexpected reply {other:?}"),
     }
 }
 

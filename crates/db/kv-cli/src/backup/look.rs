@@ -26,18 +26,18 @@ const VALUE_BYTES_SHOWN: usize = 32;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Inspect {
-    /// Read a whole backup and say what it holds, or where it is damaged.
+    /// Verify a backup, and print a summary or the position of the damage.
     ///
-    /// Exit code 0: it is sound; 2: it is not.
+    /// Exit code 0: it is intact; 2: it is not.
     Check {
         /// A file or an object
         #[arg(value_name = "FILE|URL")]
         from: String,
     },
-    /// Print every record of a backup: key, version, when it ends, value.
+    /// Print every record of a backup: key, version, expiry, value.
     ///
-    /// The data directory of a node that doesn't run can be read, too: then it is the state of its
-    /// last checkpoint, and `kontiki wal dump` shows what follows.
+    /// It also reads the data directory of a stopped node, as of its last checkpoint; `kontiki wal
+    /// dump` shows the later entries.
     Dump {
         /// A file, an object, or a node's data directory
         #[arg(value_name = "FILE|URL|DIR")]
@@ -45,7 +45,7 @@ pub(super) enum Inspect {
         /// Show whole keys and values
         #[arg(long)]
         full: bool,
-        /// Print an object a line: what the backup is, then each record
+        /// Print one JSON object per line: the backup's metadata, then each record
         #[arg(long)]
         json: bool,
     },

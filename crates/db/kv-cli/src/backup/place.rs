@@ -43,7 +43,7 @@ impl Place {
         ensure!(
             storage::is_remote(text),
             Hint::new(
-                format!("{scheme}:// is no place for a backup"),
+                format!("{scheme}:// is not a supported backup location"),
                 "name a file, or an object such as s3://bucket/name, gs:// or az://"
             )
         );
@@ -103,8 +103,8 @@ impl Place {
             Self::Stdout => ensure!(
                 !io::stdout().is_terminal(),
                 Hint::new(
-                    "a backup is nothing to read on a terminal",
-                    "name a file, or pass it on: kontiki backup - | ssh other 'cat > file'"
+                    "a backup cannot be written to a terminal",
+                    "name a file, or use a pipe: kontiki backup - | ssh other 'cat > file'"
                 )
             ),
             Self::File(path) => match fs::metadata(path) {
@@ -153,7 +153,7 @@ impl Place {
 fn exists(what: &str) -> Hint {
     Hint::new(
         format!("{what} exists"),
-        "choose another name, or say --force to replace it once the new backup is whole",
+        "choose another name, or pass --force to replace it once the new backup is complete",
     )
 }
 
@@ -162,7 +162,7 @@ fn explain(error: StorageError) -> anyhow::Error {
     let hint = match &error {
         StorageError::Refused { .. } => {
             "credentials come from the environment, such as AWS_ACCESS_KEY_ID and \
-             AWS_SECRET_ACCESS_KEY, and need the right to read, write and delete"
+             AWS_SECRET_ACCESS_KEY, and need permission to read, write and delete"
         }
         other => match other.advice() {
             Some(advice) => advice,

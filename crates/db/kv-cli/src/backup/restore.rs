@@ -35,12 +35,12 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(50);
 /// An attempt that takes longer is made again at another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Fill an empty cluster from a backup.
+/// Restore a backup into an empty cluster.
 ///
-/// All of it appears at one moment, or nothing does: until then readers see no keys, and writes are
-/// refused. The backup is read to its end before anything is begun. Values and versions are as they
-/// were; a time to live goes on with what was left of it when the backup was made. If this command
-/// is interrupted, the cluster stays empty: run it again.
+/// The restore is atomic: until it commits, readers see no keys and writes are refused. The whole
+/// backup is verified first. Values and versions are unchanged; a time to live continues with the
+/// time that was left at the backup. If this command is interrupted, the cluster stays empty: run
+/// it again.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RestoreArgs {
     #[arg(
@@ -110,7 +110,7 @@ pub fn check(place: &Place) -> Result<Checked> {
     contents.machine().encode(&mut state);
     while let Some(records) = contents.next().map_err(unreadable)? {
         check_records(records).context(Hint::new(
-            "the backup holds what this release can't keep",
+            "the backup has data that this release does not support",
             "restore it with the release that made it, or a newer one",
         ))?;
         bar.set_position(contents.file_bytes());
@@ -198,9 +198,9 @@ impl Restoring {
         let answer = self.step(step).await?;
         match answer.outcome() {
             RestoreOutcome::Done => Ok(()),
-            RestoreOutcome::GivenUp => bail!(
-                "another restore took the place of this one, or the cluster waited for it too long"
-            ),
+            RestoreOutcome::GivenUp => {
+                bail!("another restore replaced this one, or this one timed out")
+            }
             RestoreOutcome::Incomplete => {
                 bail!("only {} arrived", counted(answer.count, "record"))
             }
@@ -215,8 +215,7 @@ impl Restoring {
             Ok(RestoreOutcome::Done) => "nothing was restored: the cluster is empty",
             Ok(_) => "nothing of this backup was restored",
             Err(_) => {
-                "nothing is to be seen of the backup, unless its last step was done: look at \
-                 `kontiki list --limit 1`; else the cluster is empty in a minute"
+                "no data is visible unless the last step committed: check with `kontiki list --limit 1`; otherwise the restore is rolled back in a minute"
             }
         };
         error.context(Hint::new(text, "try again"))

@@ -19,17 +19,17 @@ pub(super) struct ZonesArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum ZonesChange {
-    /// Lead from these zones, the best first; without any, from wherever it happens to be.
+    /// Place leaders in these zones, in order of preference; without any, anywhere.
     Prefer {
-        /// Names, as nodes have them by `--zone`.
+        /// Zone names, as given to the nodes with `--zone`.
         #[arg(value_delimiter = ',', value_name = "NAME,..")]
         zones: Vec<String>,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Acknowledge a write only when it is in so many zones.
+    /// Acknowledge a write only when it is durable in this many zones.
     ///
-    /// While fewer have voters that answer, writes wait. 1: a majority is enough wherever it is.
+    /// Writes wait while fewer zones have reachable voters. With 1, any majority is enough.
     Commit {
         /// How many.
         zones: u32,

@@ -128,7 +128,7 @@ impl Cluster {
             return String::new();
         }
         let name = |leader: Option<u64>| {
-            leader.map_or_else(|| "nobody".to_owned(), |it| format!("node {it}"))
+            leader.map_or_else(|| "no node".to_owned(), |it| format!("node {it}"))
         };
         let controller = self.controller.iter();
         let controller = controller.map(|it| format!("0: controller, led by {}", name(it.leader)));

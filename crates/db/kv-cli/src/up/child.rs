@@ -35,7 +35,7 @@ pub(crate) enum End {
 impl fmt::Display for End {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::InOrder => "it stopped in order",
+            Self::InOrder => "it shut down cleanly",
             Self::Otherwise(how) => how,
         })
     }

@@ -140,7 +140,7 @@ impl Users {
                     .to_owned()
             }
             Ok(name) if code == Code::Unauthenticated && says_nothing => {
-                format!("{name} is no user of the cluster, or switched off")
+                format!("{name} is not a user of the cluster, or is disabled")
             }
             _ => answer.message,
         };

@@ -221,11 +221,7 @@ fn what_is_not_finished_leaves_an_empty_cluster() {
     copy.now_ms += IDLE_MS - 1;
     assert_eq!(copy.step(3, RestoreStep::Records { records }), Reply::Ok);
     copy.now_ms += IDLE_MS;
-    assert_eq!(
-        copy.put("key", "value"),
-        Reply::Ok,
-        "nobody went on with it"
-    );
+    assert_eq!(copy.put("key", "value"), Reply::Ok, "it was abandoned");
     assert_eq!(copy.table.0.len(), 1);
     assert_eq!(copy.step(3, RestoreStep::End { count: 2 }), Reply::Nil);
 }

@@ -209,7 +209,7 @@ fn a_group_among_several_shows_its_part_when_it_is_told_to() {
     assert_eq!(
         group.restore(1, join.clone()),
         Reply::Nil,
-        "a slot is on its way"
+        "a slot is migrating"
     );
     group.shift(1, ShiftStep::Seal { versions: vec![] });
     group.shift(1, ShiftStep::Take);

@@ -283,7 +283,7 @@ fn everything_that_is_cleared_is_the_groups_own() {
     };
     two.shift(1, bring);
     assert_eq!(two.run(&Command::Clear), Reply::Ok);
-    assert_eq!(two.table.0.len(), 1, "what is on its way isn't here yet");
+    assert_eq!(two.table.0.len(), 1, "what is migrating isn't here yet");
 }
 
 pub(crate) fn add(key: &str) -> Transaction<'_> {

@@ -106,7 +106,7 @@ pub enum PeopleError {
     #[error("a person has at most {ROLES_MAX} roles, each of 1 to {ROLE_BYTES_MAX} bytes")]
     Role,
     /// The kind of people can't be one.
-    #[error("a kind of people has 1 to 32 small letters, digits and dashes")]
+    #[error("a kind of people has 1 to 32 lowercase letters, digits and dashes")]
     Kind,
     /// The password can't be one.
     #[error("a password has 1 to {PASSWORD_BYTES_MAX} bytes")]

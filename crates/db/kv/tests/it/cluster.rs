@@ -157,7 +157,7 @@ impl TestCluster {
     /// Waits until one node leads and all running ones know it.
     pub(crate) async fn leader(&self) -> NodeId {
         let mut found = None;
-        self.until("a leader that everybody knows", |statuses| {
+        self.until("a leader that all nodes know", |statuses| {
             let leaders: Vec<_> = statuses
                 .iter()
                 .filter(|it| it.role == Role::Leader && it.has_lease)

@@ -32,7 +32,7 @@ async fn take_turns(client: Client, id: usize, until: Instant, turns: Arc<Atomic
     let name = id.to_string();
     loop {
         let lock = client.lock("l", &LockOptions::default()).await.unwrap();
-        let lock = lock.expect("30 s are enough for everybody's turn");
+        let lock = lock.expect("30 s are enough for every client's turn");
         let writer = client.fenced("l", lock.token());
         let read = async || {
             let found = client.get("l0", Consistency::Linearizable).await.unwrap();

@@ -84,7 +84,7 @@ async fn a_node_sends_clients_where_their_keys_went() {
     for leader in [2, 3, 2] {
         let to = group(u64::try_from(leader).unwrap());
         change(&handle, |it| it.assign(&slot, to)).await;
-        within("everybody to know it", async {
+        within("all nodes to know it", async {
             for node in [1, 2, 3] {
                 let expected = (node != leader).then_some(leader);
                 while clients.sent_to(node, key).await != expected {

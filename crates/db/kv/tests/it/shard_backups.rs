@@ -215,7 +215,7 @@ async fn a_backup_shows_one_moment_of_all_groups_while_money_and_slots_move() {
     assert_eq!(
         count(&handle).await,
         Reply::Integer(0),
-        "nobody sees a part"
+        "no partial restore is visible"
     );
     for _ in 0..2 {
         let end = RestoreStep::End(last.count);

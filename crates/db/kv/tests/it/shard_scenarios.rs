@@ -226,7 +226,7 @@ async fn test_join_leave_5b() {
     let left = handle.admin().change_shards(|it| it.leave(group(3)));
     within("the change", left).await.unwrap();
     let waited = timeout(Duration::from_secs(1), settled(&handle)).await;
-    assert!(waited.is_err(), "its slots are where nobody reads them");
+    assert!(waited.is_err(), "its slots are in a group that is down");
     cluster.start(n(3)).await;
     settled(&handle).await;
     assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);

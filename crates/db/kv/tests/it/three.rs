@@ -201,7 +201,7 @@ async fn leadership_is_transferred_without_losing_a_write() {
             .find(|id| *id != leader)
             .unwrap();
         let answer = within(
-            "the hand-over",
+            "the transfer",
             cluster.handle(leader).admin().transfer(Some(to)),
         )
         .await;

@@ -273,7 +273,7 @@ async fn a_deposed_leader_grants_no_permissions_that_may_be_revoked() {
     for id in &others {
         cluster.kill(*id);
     }
-    // For all it knows, the others have taken ann's rights meanwhile.
+    // For all it knows, the others have taken ann's permissions meanwhile.
     let refusal = "-CLUSTERDOWN this node cannot confirm that your permissions are current";
     testkit::eventually("a refusal", || ann.line("GET k").starts_with(refusal));
     assert!(ann.line("SET k w").starts_with(refusal));
@@ -342,7 +342,7 @@ async fn the_same_users_call_over_grpc() {
     assert_eq!(ann.list(&listing("a:")).await.unwrap().entries.len(), 2);
     let refused = ann.list(&listing("a")).await.unwrap_err();
     assert_eq!(refused.code, Code::PermissionDenied);
-    // A watch is told when its rights end.
+    // A watch is told when its permissions end.
     let mut watch = ann.watch("a:", None);
     watch.next().await.unwrap();
     // A user may change its own password, and nothing else.

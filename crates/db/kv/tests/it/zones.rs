@@ -122,7 +122,7 @@ async fn a_node_with_a_full_disk_is_not_preferred() {
     let leader = cluster.leader().await;
     if leader != n(3) {
         let handle = cluster.handle(leader);
-        within("a hand-over", handle.admin().transfer(Some(n(3))))
+        within("a transfer", handle.admin().transfer(Some(n(3))))
             .await
             .unwrap();
     }

@@ -34,8 +34,9 @@ impl LogMatching {
             match (*previous, entry.previous_term) {
                 (Some(one), Some(other)) if one != other => {
                     let id = seen.id;
-                    let detail =
-                        format!("{id} wrote {index} {term} after {other}, somebody after {one}");
+                    let detail = format!(
+                        "{id} wrote {index} {term} after {other}, another node after {one}"
+                    );
                     return Err(Violation::new(PROPERTY, detail));
                 }
                 (None, Some(known)) => *previous = Some(known),

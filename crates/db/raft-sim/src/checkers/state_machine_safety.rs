@@ -61,7 +61,7 @@ impl StateMachineSafety {
             });
             if (first.term, first.payload) != (entry.term, payload) {
                 let detail = format!(
-                    "{id} applied {index} of {}, somebody else one of {}",
+                    "{id} applied {index} of {}, another node one of {}",
                     entry.term, first.term
                 );
                 return Err(Violation::new(PROPERTY, detail));

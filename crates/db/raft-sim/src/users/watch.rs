@@ -55,7 +55,9 @@ impl Watch {
             version,
         } = change
         else {
-            return violation(format!("{change:?} at {index}, and nobody removes a key"));
+            return violation(format!(
+                "{change:?} at {index}, but no client removes a key"
+            ));
         };
         let before = self.known.get(key).map_or(0, |(version, _)| *version);
         if version != before + 1 {

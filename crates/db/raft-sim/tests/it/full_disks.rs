@@ -101,7 +101,7 @@ fn when_all_disks_are_full_a_node_still_leads_and_serves_reads() {
             story.run(Duration::from_millis(300));
         }
         story.run(2 * ELECTION_TIMEOUT);
-        assert_eq!(story.one_leader(), leader, "{seed}: nobody is better");
+        assert_eq!(story.one_leader(), leader, "{seed}: no node is better");
         story.crash(leader);
         let next = story.one_leader();
         assert_ne!(next, leader);

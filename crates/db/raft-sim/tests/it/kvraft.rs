@@ -139,7 +139,7 @@ fn serves_again(story: &mut Scenario) {
         }
         story.run(Duration::from_millis(100));
     }
-    panic!("nobody is served any more");
+    panic!("no client is served any more");
 }
 
 fn check_log_bytes(story: &mut Scenario) {

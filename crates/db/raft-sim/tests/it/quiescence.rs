@@ -63,7 +63,10 @@ fn a_dead_leader_is_replaced_unasked_and_as_soon_as_ever() {
         story.run(Duration::from_millis(1_700));
         assert!(story.cluster.leader().is_some(), "{seed}");
         story.run(3 * SECOND);
-        assert!(all_quiesced(&story), "{seed}: the dead keep nobody awake");
+        assert!(
+            all_quiesced(&story),
+            "{seed}: a dead node keeps no other awake"
+        );
     }
 }
 

@@ -29,7 +29,7 @@ impl Counter {
     }
 
     fn leader(&self) -> NodeId {
-        self.story.cluster.leader().expect("somebody leads")
+        self.story.cluster.leader().expect("there is a leader")
     }
 
     /// Submits a command; whether the server took it.

@@ -51,7 +51,7 @@ fn succeed(cluster: &mut Cluster) -> NodeId {
             return leader;
         }
     }
-    panic!("nobody is elected");
+    panic!("no leader is elected");
 }
 
 #[test]
@@ -129,7 +129,7 @@ pub(crate) fn inherited_reads_count_from_when_votes_were_asked_for() {
     }
     cluster.held.clear();
     while cluster.leader() == Some(id(1)) {
-        let flight = cluster.deliver_one().expect("votes are on their way");
+        let flight = cluster.deliver_one().expect("votes are in flight");
         if matches!(flight.message, Message::RequestVote(_)) {
             cluster.skip(400 * MS);
         }
@@ -137,7 +137,10 @@ pub(crate) fn inherited_reads_count_from_when_votes_were_asked_for() {
     let leader = cluster.leader().unwrap();
     let found = inherited(&cluster, leader).expect("it serves");
     let commits_from = cluster.raft(leader).commits_from().unwrap();
-    assert!(found.until <= commits_from, "nobody else waits for longer");
+    assert!(
+        found.until <= commits_from,
+        "no other node waits for longer"
+    );
 }
 
 #[test]
@@ -150,7 +153,7 @@ pub(crate) fn a_planned_transfer_needs_no_lease_wait() {
                 raft.transfer_leadership(now, Some(id(2)))
             })
             .unwrap();
-        assert!(!readable(&cluster, 1), "before anybody is told");
+        assert!(!readable(&cluster, 1), "before any node is told");
         cluster.settle();
         assert_eq!(cluster.leader(), Some(id(2)));
         assert_eq!(cluster.raft(id(2)).commits_from(), None, "{policy:?}");
@@ -252,7 +255,7 @@ pub(crate) fn true_time_makes_no_lease_when_it_is_unsure() {
         .input(id(1), |raft, now| raft.propose_membership(now, &change))
         .unwrap();
     cluster.advance(2_000 * MS);
-    assert!(!readable(&cluster, 1), "nobody knows the time");
+    assert!(!readable(&cluster, 1), "the time is unknown");
     tell(&mut cluster, true);
     cluster.advance(2_000 * MS);
     assert!(readable(&cluster, 1));

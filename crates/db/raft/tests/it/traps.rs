@@ -347,7 +347,7 @@ pub(crate) fn trap_07_a_completion_of_a_truncated_write_counts_for_nothing() {
     assert_eq!(
         raft.durable(),
         i(1),
-        "the log says i2:t1, the disk is on its way to i2:t2"
+        "the log says i2:t1, the disk is writing i2:t2"
     );
     raft.on_persisted(now, second.into_durable());
     assert_eq!(raft.durable(), i(1));

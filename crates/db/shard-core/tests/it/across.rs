@@ -53,7 +53,7 @@ struct Two(Mutex<State>);
 
 impl Two {
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.0.lock().expect("nobody panics")
+        self.0.lock().expect("no holder panics")
     }
 }
 

@@ -152,7 +152,7 @@ fn a_new_group_gets_its_part_of_the_load_after_three_looks() {
         assert_eq!(look(loads), None);
     }
     let two = look(&loads).unwrap();
-    assert_eq!(look(&loads), None, "it begins anew");
+    assert_eq!(look(&loads), None, "it starts over");
     assert_eq!(taking_part(&two), [1, 2]);
     assert_eq!(two.groups[&group(2)].nodes.len(), 3);
     let carries = |it: &Configuration, id| {

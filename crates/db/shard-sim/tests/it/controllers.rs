@@ -34,7 +34,9 @@ fn test_recover_ctrler_5b() {
                 .iter()
                 .for_each(|it| story.set_reach(*it, Reach::Down));
             let settled = story.settle(SOON * 2)?;
-            check(settled.is_some(), || "nobody went on".to_owned())?;
+            check(settled.is_some(), || {
+                "the migration did not resume".to_owned()
+            })?;
             killed
                 .iter()
                 .for_each(|it| story.set_reach(*it, Reach::All));
@@ -94,7 +96,9 @@ fn test_partition_controller_join_5c() {
         story.set_reach(old, Reach::Nobody);
         story.set_groups([3], Reach::All);
         let settled = story.settle(SOON * 2)?;
-        check(settled.is_some(), || "nobody went on".to_owned())?;
+        check(settled.is_some(), || {
+            "the migration did not resume".to_owned()
+        })?;
         write(story, &keys, "2")?;
         let before = story.configuration();
         story.set_reach(old, Reach::All);
@@ -139,7 +143,9 @@ fn come_back(story: &mut Story, cut: &[Server], round: u64) -> Told {
     if round.is_multiple_of(2) {
         story.change(toggle(4))?;
         let settled = story.settle(SOON * 4)?;
-        check(settled.is_some(), || "nobody went on".to_owned())?;
+        check(settled.is_some(), || {
+            "the migration did not resume".to_owned()
+        })?;
     }
     cut.iter().for_each(|it| story.set_reach(*it, Reach::All));
     story.run(ms(300))

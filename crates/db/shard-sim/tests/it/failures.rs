@@ -17,7 +17,9 @@ fn test_join_leave_5b() {
         story.set_groups([3], Reach::Down);
         story.change(leave(3))?;
         let settled = story.settle(SOON)?;
-        check(settled.is_none(), || "nobody could read them".to_owned())?;
+        check(settled.is_none(), || {
+            "its slots were unavailable".to_owned()
+        })?;
         story.set_groups([3], Reach::All);
         let settled = story.settle(SOON)?;
         check(settled.is_some(), || "2 s were not enough".to_owned())?;

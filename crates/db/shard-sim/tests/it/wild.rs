@@ -16,7 +16,7 @@ fn nothing_is_lost_or_doubled_whatever_fails_when() {
             Err(violation) => panic!("seed {seed}: {violation}"),
         }
     }
-    assert!(handovers >= 150, "{handovers} hand-overs");
+    assert!(handovers >= 150, "{handovers} migrations");
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn an_obsolete_migration_is_cancelled_by_the_next_leader() {
         story.set_reach(leader, Reach::Down);
         story.change(leave(3))?;
         let is_settled = story.configuration().is_settled();
-        check(is_settled, || "somebody was faster".to_owned())?;
+        check(is_settled, || "another leader was faster".to_owned())?;
         story.run(ms(1_000))?;
         read(story, &keys, "here")
     });

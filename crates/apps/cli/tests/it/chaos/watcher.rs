@@ -137,7 +137,7 @@ impl Watcher {
                 );
                 self.removed.insert(change.key.clone(), change.version);
             }
-            other => panic!("nobody does that: {other:?}"),
+            other => panic!("no client makes this change: {other:?}"),
         }
     }
 

@@ -212,7 +212,7 @@ fn an_unfinished_file_leaves_nothing_behind_and_both_ends_say_so() {
         let refused = other.read().await.unwrap();
         assert_eq!(
             refused,
-            r#"{"failed":{"why":"another file is on its way"}}"#
+            r#"{"failed":{"why":"another file is being received"}}"#
         );
         receiver.interrupt();
         let told = client.read().await.unwrap();

@@ -88,7 +88,7 @@ impl Copy {
                 CopyStatus::Over => return Ok(found.meta.size == self.bytes),
                 CopyStatus::Failed => return Ok(false),
                 CopyStatus::Pending if since.elapsed() >= limits::COPY_TIMEOUT => {
-                    return Err(failure("the store doesn't come to an end with a copy"));
+                    return Err(failure("a server-side copy did not finish in time"));
                 }
                 CopyStatus::Pending => {}
             }

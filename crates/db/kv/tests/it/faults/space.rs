@@ -34,7 +34,7 @@ async fn no_write_is_refused_while_another_node_has_space() {
         assert_ne!(leader, n(1), "its disk is full");
         // After a forced transfer to it, it gives up leadership again at once.
         let handle = cluster.handle(leader);
-        within("a hand-over", handle.admin().transfer(Some(n(1))))
+        within("a transfer", handle.admin().transfer(Some(n(1))))
             .await
             .unwrap();
         for handle in &asked {
