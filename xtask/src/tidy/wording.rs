@@ -30,7 +30,7 @@ const RETIRED: &[(&[&str], &str)] = &[
 /// The benchmarks are not checked.
 const BENCHMARKS: [&str; 2] = ["bench/", "xtask/src/bench"];
 
-/// The game's fiction has doors and strangers, and the glossary explains retired identifiers.
+/// The game's fiction is exempt, and the glossary explains retired identifiers.
 fn is_checked(file: &Source) -> bool {
     let is_manual = file.is("md") && !file.path.starts_with("crates/");
     let is_code = file.is("rs") || file.is("proto");
