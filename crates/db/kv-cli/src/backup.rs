@@ -1,7 +1,7 @@
 //! `kontiki backup`: everything that a cluster holds at one revision, in one file.
 //!
-//! A node sends its snapshot; here it is checked, compressed and written. Nothing appears under the
-//! backup's name before all of it is there and synced.
+//! A node streams its snapshot, which is verified, compressed and written here. The backup gets its
+//! name only once it is complete and synced.
 
 mod look;
 mod place;
@@ -27,24 +27,23 @@ use crate::date::Date;
 use crate::error::Hint;
 use crate::serve::Signals;
 pub use place::Place;
-pub use restore::{Checked, check, pieces};
+pub use restore::{Checked, check, chunks};
 
 /// The name of this module in log lines and in `--log-level` filters.
 const LOG_TARGET: &str = "kontiki::backup";
 
 /// Nodes that may fail one after the other in the middle of it.
 const ATTEMPTS: u32 = 3;
-/// Pieces that wait to be written.
-pub const PIECES_MAX: usize = 16;
+/// Chunks that wait to be written.
+pub const CHUNKS_MAX: usize = 16;
 /// Niceness of the thread that checks and compresses them: a node on the same machine goes first.
 const NICENESS: i32 = 5;
 
-/// Save everything that the cluster holds, while writes go on.
+/// Take a consistent backup of a running cluster.
 ///
-/// The backup shows one revision: everything that was acknowledged before the command began, and
-/// nothing of what came after its revision. It holds all that a node knows of the keys: values,
-/// versions, times to live, answers to requests that may be repeated. A follower sends it, if one
-/// answers. It appears under its name when it is whole and synced.
+/// The backup is a snapshot at one revision, with every write that was acknowledged before the
+/// command began. It holds values, versions, times to live, and the saved replies of idempotent
+/// writes. A follower sends it, if one answers. It gets its name once it is complete and synced.
 #[derive(Args, Clone, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -67,10 +66,10 @@ pub(crate) struct BackupArgs {
         help = "A file, an object (s3://bucket/name, gs://, az://), or - for standard output"
     )]
     to: Option<String>,
-    /// Replace what has that name, once the new backup is whole
+    /// Replace an existing backup once the new one is complete
     #[arg(long)]
     force: bool,
-    /// Be content with what the asked node has applied: for one that is left alone
+    /// Back up the node's local state without contacting the leader, as after a loss of quorum
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
@@ -95,7 +94,7 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
             Ok(done) => break done,
             // What went to a pipe can't be taken back.
             Err(Stopped::Node(failed)) if attempt < ATTEMPTS && place != Place::Stdout => {
-                eprintln!("the node can't go on ({failed}): beginning again");
+                eprintln!("the node failed ({failed}): restarting the backup");
                 attempt += 1;
             }
             Err(Stopped::Node(failed)) => return Err(unanswered(&failed)),
@@ -139,16 +138,16 @@ async fn copy(
         release: crate::VERSION.to_owned(),
     };
     let bar = bar(source.begun.data_bytes);
-    let (pieces, received) = mpsc::channel(PIECES_MAX);
+    let (chunks, received) = mpsc::channel(CHUNKS_MAX);
     let (place, bytes) = (place.clone(), source.begun.data_bytes);
     let writing = spawn_blocking(move || write(&place, force, bytes, &about, received));
     let passed = async {
         loop {
-            let piece = source.next().await.map_err(Stopped::Node)?;
-            let is_last = piece.is_none();
-            bar.inc(piece.as_ref().map_or(0, |piece| piece.len() as u64));
+            let chunk = source.next().await.map_err(Stopped::Node)?;
+            let is_last = chunk.is_none();
+            bar.inc(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
             // The writer is gone when it failed, and says why itself.
-            if pieces.send(piece).await.is_err() || is_last {
+            if chunks.send(chunk).await.is_err() || is_last {
                 return Ok(());
             }
         }
@@ -157,7 +156,7 @@ async fn copy(
         passed = passed => passed,
         () = signals.asked() => Err(Stopped::Here(anyhow!("stopped: there is no backup"))),
     };
-    drop(pieces);
+    drop(chunks);
     bar.finish_and_clear();
     let written = writing.await.context("the writer failed");
     passed?;
@@ -177,7 +176,7 @@ fn bar(bytes: u64) -> ProgressBar {
     bar
 }
 
-/// Writes the pieces of a snapshot of about `bytes` bytes as a backup. `None` ends the snapshot.
+/// Writes the chunks of a snapshot of about `bytes` bytes as a backup. `None` ends the snapshot.
 ///
 /// # Errors
 ///
@@ -194,11 +193,11 @@ pub fn write(
         tracing::debug!(target: LOG_TARGET, %error, "the priority stays as it is");
     }
     let mut target = place.create(force, bytes)?;
-    let mut pieces = iter::from_fn(|| match received.blocking_recv() {
-        Some(piece) => piece.map(Ok),
-        None => Some(Err(io::Error::other("the rest never came"))),
+    let mut chunks = iter::from_fn(|| match received.blocking_recv() {
+        Some(chunk) => chunk.map(Ok),
+        None => Some(Err(io::Error::other("the snapshot is incomplete"))),
     });
-    let copied = backup::copy(about, &mut pieces, &mut target).map_err(|error| match error {
+    let copied = backup::copy(about, &mut chunks, &mut target).map_err(|error| match error {
         CopyError::Io(error) => unwritten(error),
         CopyError::Snapshot(error) => anyhow!(error).context("the node sent a damaged snapshot"),
         CopyError::Longer => anyhow!("the node sent more than a snapshot"),

@@ -1,4 +1,5 @@
-//! Encryption, and the users of a cluster, where there are no users of their own: the compute engine and k-means.
+//! TLS and a cluster's users for the services that have no users of their own: `MapReduce` and
+//! k-means.
 
 use std::fs;
 use std::path::Path;
@@ -156,8 +157,8 @@ fn a_user_who_loses_permissions_in_the_cluster_is_refused_by_its_services() {
     change(&["remove", "ann"]);
     assert_eq!(submit.wait(), Some(2));
     let log = fs::read_to_string(log).unwrap();
-    assert!(log.contains("ann is no user of the cluster"), "{log}");
-    assert!(list(&ann).contains("ann is no user of the cluster"));
+    assert!(log.contains("ann is not a user of the cluster"), "{log}");
+    assert!(list(&ann).contains("ann is not a user of the cluster"));
     assert!(list(&root).contains("wordcount"));
 }
 

@@ -1,7 +1,7 @@
 //! Output under a prefix of an object store.
 //!
-//! An object appears whole, when its upload is completed. Stores can't rename: a file gets its last
-//! name by a copy that the store makes itself.
+//! An object appears atomically when its upload completes. Object stores cannot rename, so a file
+//! gets its final name by a server-side copy.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -216,7 +216,7 @@ impl Storage for Objects {
         if created == Created::Existed && self.len(name)?.is_none() {
             return Err(StorageError::Away {
                 location: self.location.clone(),
-                reason: format!("somebody else is creating {name}"),
+                reason: format!("another writer is creating {name}"),
             });
         }
         Ok(created)

@@ -1,5 +1,4 @@
-//! Bugs on purpose: each is found within a stated number of seeds, and by the checker that is
-//! there for it.
+//! Planted bugs: each is found within a stated number of seeds, by its intended checker.
 
 use mapreduce_core::PlantedBug;
 use mapreduce_sim::{Scenario, run_with};
@@ -55,7 +54,7 @@ fn sim_finds_early_visibility() {
     // Of commits, or of the very epoch.
     let expected = [
         (DURABLE, "is published and not in the journal"),
-        (SPEAKS, "which nobody has opened"),
+        (SPEAKS, "which no coordinator has opened"),
     ];
     finds(PlantedBug::EarlyVisibility, &expected, 20);
 }
@@ -109,7 +108,7 @@ fn sim_finds_a_reduce_that_read_something_else() {
 
 #[test]
 fn sim_finds_a_coordinator_that_speaks_early() {
-    let expected = [(SPEAKS, "which nobody has opened")];
+    let expected = [(SPEAKS, "which no coordinator has opened")];
     finds(PlantedBug::SpeaksEarly, &expected, 20);
 }
 

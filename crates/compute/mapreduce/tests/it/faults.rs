@@ -154,7 +154,7 @@ fn a_coordinator_that_cannot_go_on_ends_the_run() {
     let killed = Command::new("kill").args(["-KILL", &coordinator]).status();
     assert!(killed.unwrap().success());
     let said = failed(&run.wait_with_output().unwrap());
-    assert!(said.contains("its coordinator can't go on"), "{said}");
+    assert!(said.contains("its coordinator cannot continue"), "{said}");
     assert!(!lab.output().join("_kontiki/attempts").exists());
 }
 
@@ -173,7 +173,7 @@ fn child(parent: u32, word: &str) -> String {
     found.expect("the process runs")
 }
 
-/// One value of the store can't hold it; whoever else uses the coordinator must not notice.
+/// It exceeds the store's value limit. The coordinator's other clients must not be affected.
 #[test]
 fn a_job_with_too_many_splits_is_refused_and_ends_nothing_else() {
     let lab = Lab::new(1);

@@ -1,4 +1,4 @@
-//! Output in an object store: the same commit as in a directory, whoever dies and whatever arrives late.
+//! Output in an object store commits as in a directory, despite crashes and late uploads.
 
 use std::fs;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -60,12 +60,12 @@ impl Trap {
     fn wait(&self) -> String {
         let state = self.state.lock().unwrap();
         let is_set = |state: &mut State| *state == State::Set;
-        let patience = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let (_state, waited) = self
             .changed
-            .wait_timeout_while(state, patience, is_set)
+            .wait_timeout_while(state, timeout, is_set)
             .unwrap();
-        assert!(!waited.timed_out(), "nobody wrote {}", self.name);
+        assert!(!waited.timed_out(), "{} was not written", self.name);
         self.path.lock().unwrap().clone()
     }
 
@@ -256,9 +256,9 @@ fn a_worker_that_may_not_write_says_so() {
     let store = Store::start(|_| true);
     let lab = Lab::new(1).on_store(OUTPUT, store.environment());
     let environment = stores::environment(&store.url(), "another-key");
-    let stranger = Lab::new(0).on_store(OUTPUT, environment);
+    let unauthorized = Lab::new(0).on_store(OUTPUT, environment);
     let cluster = Cluster::new(&lab);
-    let _worker = stranger.worker(&cluster.address);
+    let _worker = unauthorized.worker(&cluster.address);
     let job = cluster.submit(&["--reduces", "1", "--max-worker-failures", "2"]);
     eventually("the job fails", || {
         cluster.status(&job).contains(" failed\n")
@@ -290,5 +290,5 @@ fn stores_that_cannot_be_used_are_refused_at_once_and_in_one_line() {
     let refused = "access to s3://lab/out was refused (403 Forbidden, AccessDenied)\n";
     assert!(text.contains(refused), "{text}");
     assert!(text.contains("AWS_ACCESS_KEY_ID"), "{text}");
-    assert_eq!(store.requests(), before, "nobody was let in");
+    assert_eq!(store.requests(), before, "no request was authorized");
 }

@@ -1,4 +1,4 @@
-//! Three groups, and hosts that write down what they are told.
+//! Three replicas, on hosts that record their calls.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -141,7 +141,7 @@ pub(crate) struct Trio {
     pub(crate) groups: [Group<Notebook>; 3],
     pub(crate) shown: [Publication; 3],
     pub(crate) now: Instant,
-    /// Who hears nobody, and isn't heard.
+    /// The partitioned node.
     pub(crate) away: Option<usize>,
 }
 
@@ -183,7 +183,7 @@ impl Trio {
             away: None,
         };
         let leader = trio.until_another_leads(None);
-        trio.hand_over(leader, 0);
+        trio.transfer_leadership(leader, 0);
         trio
     }
 
@@ -196,7 +196,7 @@ impl Trio {
             .expect("it was waited for")
     }
 
-    pub(crate) fn hand_over(&mut self, from: usize, to: usize) {
+    pub(crate) fn transfer_leadership(&mut self, from: usize, to: usize) {
         self.until(|trio| trio.shown[from].leadership.serves);
         self.groups[from].transfer(self.now, Some(id(to)), None);
         self.until(|trio| trio.shown[to].leadership.serves);

@@ -1,8 +1,7 @@
-//! `kontiki restore`: a backup into an empty cluster, all of it or nothing.
+//! `kontiki restore`: restores a backup into an empty cluster, atomically.
 //!
-//! The backup is read twice: first to its end, because nothing may be begun with a damaged one; then
-//! its records go into the log, a few pieces at once. Every step may be repeated, so nodes may fail
-//! meanwhile.
+//! The backup is read twice: first to verify all of it, then to propose its records, a few chunks
+//! at a time. Every step is idempotent, so nodes may fail meanwhile.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
@@ -36,12 +35,12 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(50);
 /// An attempt that takes longer is made again at another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Fill an empty cluster from a backup.
+/// Restore a backup into an empty cluster.
 ///
-/// All of it appears at one moment, or nothing does: until then readers see no keys, and writes are
-/// refused. The backup is read to its end before anything is begun. Values and versions are as they
-/// were; a time to live goes on with what was left of it when the backup was made. If this command
-/// is interrupted, the cluster stays empty: run it again.
+/// The restore is atomic: until it commits, readers see no keys and writes are refused. The whole
+/// backup is verified first. Values and versions are unchanged; a time to live continues with the
+/// time that was left at the backup. If this command is interrupted, the cluster stays empty: run
+/// it again.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RestoreArgs {
     #[arg(
@@ -111,7 +110,7 @@ pub fn check(place: &Place) -> Result<Checked> {
     contents.machine().encode(&mut state);
     while let Some(records) = contents.next().map_err(unreadable)? {
         check_records(records).context(Hint::new(
-            "the backup holds what this release can't keep",
+            "the backup has data that this release does not support",
             "restore it with the release that made it, or a newer one",
         ))?;
         bar.set_position(contents.file_bytes());
@@ -123,20 +122,20 @@ pub fn check(place: &Place) -> Result<Checked> {
     })
 }
 
-/// Reads a backup once more, and gives out its records in pieces.
+/// Reads a backup once more, and gives out its records in chunks.
 ///
 /// # Errors
 ///
 /// If it is unreadable or damaged.
-pub fn pieces(place: &Place, pieces: &mpsc::Sender<Bytes>) -> Result<()> {
+pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
     let (mut contents, bar) = open(place)?;
-    let mut piece = BytesMut::new();
+    let mut chunk = BytesMut::new();
     loop {
         let records = contents.next().map_err(unreadable)?;
         let length = records.map_or(usize::MAX / 2, <[u8]>::len);
-        if !piece.is_empty() && piece.len() + length > STEP_BYTES {
+        if !chunk.is_empty() && chunk.len() + length > STEP_BYTES {
             // If the receiver has stopped, it reports why.
-            if pieces.blocking_send(piece.split().freeze()).is_err() {
+            if chunks.blocking_send(chunk.split().freeze()).is_err() {
                 return Ok(());
             }
         }
@@ -144,7 +143,7 @@ pub fn pieces(place: &Place, pieces: &mpsc::Sender<Bytes>) -> Result<()> {
             bar.finish_and_clear();
             return Ok(());
         };
-        piece.extend_from_slice(records);
+        chunk.extend_from_slice(records);
         bar.set_position(contents.file_bytes());
     }
 }
@@ -176,10 +175,10 @@ impl Restoring {
 
     /// Sends all records, and ends.
     async fn fill(&self, place: Place, count: u64) -> Result<()> {
-        let (sender, mut pieces) = mpsc::channel(STEPS_AT_ONCE);
-        let reading = spawn_blocking(move || self::pieces(&place, &sender));
+        let (sender, mut chunks) = mpsc::channel(STEPS_AT_ONCE);
+        let reading = spawn_blocking(move || self::chunks(&place, &sender));
         let mut steps = JoinSet::new();
-        while let Some(records) = pieces.recv().await {
+        while let Some(records) = chunks.recv().await {
             if steps.len() == STEPS_AT_ONCE
                 && let Some(step) = steps.join_next().await
             {
@@ -199,9 +198,9 @@ impl Restoring {
         let answer = self.step(step).await?;
         match answer.outcome() {
             RestoreOutcome::Done => Ok(()),
-            RestoreOutcome::GivenUp => bail!(
-                "another restore took the place of this one, or the cluster waited for it too long"
-            ),
+            RestoreOutcome::GivenUp => {
+                bail!("another restore replaced this one, or this one timed out")
+            }
             RestoreOutcome::Incomplete => {
                 bail!("only {} arrived", counted(answer.count, "record"))
             }
@@ -216,8 +215,7 @@ impl Restoring {
             Ok(RestoreOutcome::Done) => "nothing was restored: the cluster is empty",
             Ok(_) => "nothing of this backup was restored",
             Err(_) => {
-                "nothing is to be seen of the backup, unless its last step was done: look at \
-                 `kontiki list --limit 1`; else the cluster is empty in a minute"
+                "no data is visible unless the last step committed: check with `kontiki list --limit 1`; otherwise the restore is rolled back in a minute"
             }
         };
         error.context(Hint::new(text, "try again"))

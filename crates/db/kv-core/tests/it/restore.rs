@@ -1,5 +1,5 @@
-//! A backup is there whole or not at all, whoever repeats or forgets a step; versions and what was left
-//! of deadlines stay.
+//! A restore is atomic, even if steps are repeated or missing, and keeps versions and remaining
+//! times to live.
 
 use bytes::BytesMut;
 use kv_core::codec::check_records;
@@ -221,11 +221,7 @@ fn what_is_not_finished_leaves_an_empty_cluster() {
     copy.now_ms += IDLE_MS - 1;
     assert_eq!(copy.step(3, RestoreStep::Records { records }), Reply::Ok);
     copy.now_ms += IDLE_MS;
-    assert_eq!(
-        copy.put("key", "value"),
-        Reply::Ok,
-        "nobody went on with it"
-    );
+    assert_eq!(copy.put("key", "value"), Reply::Ok, "it was abandoned");
     assert_eq!(copy.table.0.len(), 1);
     assert_eq!(copy.step(3, RestoreStep::End { count: 2 }), Reply::Nil);
 }

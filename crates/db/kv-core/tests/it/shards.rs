@@ -1,4 +1,4 @@
-//! Slots that come and go, and commands in several parts, as each group's state machine sees them.
+//! Slot migration and two-phase commit, as each group's state machine sees them.
 
 use bytes::BytesMut;
 use kv_core::limits::{PARTS_BYTES_MAX, VALUE_BYTES_MAX};
@@ -86,7 +86,7 @@ pub(crate) const ELSEWHERE: Reply = Reply::Error(ReplyError::Elsewhere);
 pub(crate) const HELD: Reply = Reply::Error(ReplyError::Held);
 
 /// Moves the slot of a key from one group to another.
-pub(crate) fn hand_over(from: &mut Group, to: &mut Group, id: u64, key: &str) {
+pub(crate) fn migrate_slot(from: &mut Group, to: &mut Group, id: u64, key: &str) {
     let slots = slot_of(key);
     let open = ShiftStep::Open {
         slots: slots.clone(),
@@ -135,7 +135,7 @@ fn a_slot_moves_with_all_that_is_known_of_its_keys() {
     });
     let removed = one.machine.versions_of(&SlotSet::all());
     assert_eq!(removed, [(hash_slot(b"key"), 2)]);
-    hand_over(&mut one, &mut two, 1, "key");
+    migrate_slot(&mut one, &mut two, 1, "key");
     assert_eq!(two.get("key"), value("2"));
     assert_eq!(one.get("key"), ELSEWHERE);
     assert_eq!(one.get("gone"), value("1"));
@@ -149,7 +149,7 @@ fn a_slot_moves_with_all_that_is_known_of_its_keys() {
     two.now_ms += 5_000;
     assert_eq!(two.get("{key}2"), Reply::Value(None));
     // And back again: an old step of the first time changes nothing.
-    hand_over(&mut two, &mut one, 2, "key");
+    migrate_slot(&mut two, &mut one, 2, "key");
     let slots = slot_of("key");
     assert_eq!(one.shift(1, ShiftStep::Freeze { slots }), Reply::Nil);
     assert_eq!(one.get("key"), value("2"));
@@ -216,7 +216,7 @@ fn only_a_new_group_begins_without_slots_and_only_once() {
 #[test]
 fn who_looks_at_all_keys_waits_until_none_comes_or_goes() {
     let (mut one, mut two) = (Group::new(), Group::founded(0));
-    // Whether they wait, and whether slots are served by nobody.
+    // Whether writes wait, and whether any slots are unserved.
     let look = |group: &Group| {
         let commands = [Command::Count, Command::List(ListQuery::default())];
         let [count, list] = commands.map(|command| group.machine.refusal(&command));
@@ -283,7 +283,7 @@ fn everything_that_is_cleared_is_the_groups_own() {
     };
     two.shift(1, bring);
     assert_eq!(two.run(&Command::Clear), Reply::Ok);
-    assert_eq!(two.table.0.len(), 1, "what is on its way isn't here yet");
+    assert_eq!(two.table.0.len(), 1, "what is migrating isn't here yet");
 }
 
 pub(crate) fn add(key: &str) -> Transaction<'_> {

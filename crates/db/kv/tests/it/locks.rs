@@ -1,4 +1,4 @@
-//! Locks over every frontend: one holder at a time, whatever the network, the leaders and the clients do.
+//! Locks over every frontend: mutual exclusion despite network faults, failovers and dying clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ fn client(address: SocketAddr) -> Client {
     Client::new(&Options::new([address.to_string()])).unwrap()
 }
 
-/// As the course's clients: whoever has the lock finds the key empty, writes its own name, and finds that
+/// As the course's clients: the holder finds the key empty, writes its own name, and reads it back
 /// 10 ms later.
 async fn take_turns(client: Client, id: usize, until: Instant, turns: Arc<AtomicU64>) {
     let name = id.to_string();
     loop {
         let lock = client.lock("l", &LockOptions::default()).await.unwrap();
-        let lock = lock.expect("30 s are enough for everybody's turn");
+        let lock = lock.expect("30 s are enough for every client's turn");
         let writer = client.fenced("l", lock.token());
         let read = async || {
             let found = client.get("l0", Consistency::Linearizable).await.unwrap();
@@ -165,7 +165,7 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
     let after = taken.saturating_duration_since(freed);
     assert!(after < Duration::from_secs(2), "after {after:?}");
 
-    // The lock outlives leaders, and a restart of everybody.
+    // The lock outlives leaders, and a restart of all nodes.
     drop(leading);
     cluster.kill(leader);
     let name = b"l";
@@ -261,9 +261,9 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
         assert!(status.message().contains(what), "{status:?}");
     }
-    let mut impatient = Request::new(wanted("a", 1_000, 60_000));
-    impatient.set_timeout(Duration::from_secs(5));
-    let status = raw.acquire(impatient).await.unwrap_err();
+    let mut short_deadline = Request::new(wanted("a", 1_000, 60_000));
+    short_deadline.set_timeout(Duration::from_secs(5));
+    let status = raw.acquire(short_deadline).await.unwrap_err();
     assert!(
         status.message().contains("longer than this call may take"),
         "{status:?}"
@@ -280,7 +280,7 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
         "{status:?}"
     );
 
-    // A client that has gone away keeps nobody waiting for long.
+    // A waiter that has disconnected does not block the others for long.
     let held = raw.acquire(wanted("a", 60_000, 0)).await.unwrap();
     let token = held.into_inner().token;
     let mut gone = raw.clone();

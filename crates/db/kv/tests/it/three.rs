@@ -108,7 +108,7 @@ async fn write_until(handle: Handle, stop: Arc<AtomicBool>, writer: usize) -> Ve
         number += 1;
         match handle.database().execute(put(&key, "value")).await {
             Ok(_) => acknowledged.push(key),
-            // The write may be there or not; nobody was told that it is.
+            // The write may be present or not; it was never acknowledged.
             Err(ExecuteError::Unknown | ExecuteError::NoLeader { .. }) => {}
             Err(ExecuteError::ShuttingDown) => break,
             Err(error) => panic!("not a retryable error: {error}"),
@@ -188,7 +188,7 @@ async fn all_three_may_crash_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_over_without_losing_a_write() {
+async fn leadership_is_transferred_without_losing_a_write() {
     let cluster = TestCluster::started(3).await;
     let mut leader = cluster.leader().await;
     let stop = Arc::new(AtomicBool::new(false));
@@ -201,7 +201,7 @@ async fn leadership_is_handed_over_without_losing_a_write() {
             .find(|id| *id != leader)
             .unwrap();
         let answer = within(
-            "the hand-over",
+            "the transfer",
             cluster.handle(leader).admin().transfer(Some(to)),
         )
         .await;
@@ -228,7 +228,7 @@ async fn a_leader_that_shuts_down_hands_over_first() {
     cluster.shut_down(leader).await;
     let next = cluster.leader().await;
     let status = cluster.handle(next).monitor().status();
-    // A hand-over costs one term; an election that nobody prepared may cost more.
+    // A leadership transfer costs one term; an unplanned election may cost more.
     assert_eq!(status.term, term.next());
     assert_eq!(
         read(&cluster.handle(next), "key").await.as_deref(),
@@ -289,15 +289,15 @@ async fn a_follower_far_behind_gets_a_snapshot() {
 async fn a_node_of_another_cluster_is_refused() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
-    let stranger = cluster
+    let outsider = cluster
         .nodes
         .keys()
         .copied()
         .find(|id| *id != leader)
         .unwrap();
-    cluster.kill(stranger);
+    cluster.kill(outsider);
     // The same addresses, another name: another cluster that wants to be heard.
-    let mut config = cluster.config(stranger);
+    let mut config = cluster.config(outsider);
     config.data_dir = cluster.data_dir(n(99));
     let Cluster::Static { name, .. } = &mut config.cluster else {
         panic!("three nodes")
@@ -318,7 +318,7 @@ async fn a_node_of_another_cluster_is_refused() {
     );
     assert_eq!(cluster.handle(leader).monitor().status().term, before);
     drop(node);
-    cluster.start(stranger).await;
+    cluster.start(outsider).await;
     cluster.assert_agreement().await;
 }
 

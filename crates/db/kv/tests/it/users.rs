@@ -1,4 +1,4 @@
-//! Users and their rights, over the frontends of one node and of three.
+//! Users and their permissions, over the frontends of one node and of three.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -273,7 +273,7 @@ async fn a_deposed_leader_grants_no_permissions_that_may_be_revoked() {
     for id in &others {
         cluster.kill(*id);
     }
-    // For all it knows, the others have taken ann's rights meanwhile.
+    // For all it knows, the others have taken ann's permissions meanwhile.
     let refusal = "-CLUSTERDOWN this node cannot confirm that your permissions are current";
     testkit::eventually("a refusal", || ann.line("GET k").starts_with(refusal));
     assert!(ann.line("SET k w").starts_with(refusal));
@@ -285,7 +285,7 @@ async fn a_deposed_leader_grants_no_permissions_that_may_be_revoked() {
     within("the end of a frontend", frontend.shutdown()).await;
 }
 
-/// A client of gRPC that is somebody, or nobody.
+/// A gRPC client, with credentials or without.
 fn grpc_client(frontends: &Frontends, user: Option<(&str, &str)>) -> kv::client::Client {
     let options = kv::client::Options {
         credentials: user.map(|(name, password)| kv::client::Credentials::new(name, password)),
@@ -299,8 +299,8 @@ fn grpc_client(frontends: &Frontends, user: Option<(&str, &str)>) -> kv::client:
 async fn the_same_users_call_over_grpc() {
     let frontends = Frontends::open().await;
     let mut admin = frontends.connect();
-    let nobody = grpc_client(&frontends, None);
-    let put = nobody.put("a:1", "x", Expiry::Never).await;
+    let anonymous = grpc_client(&frontends, None);
+    let put = anonymous.put("a:1", "x", Expiry::Never).await;
     assert_eq!(put, Outcome::Committed(()));
     talk(
         &mut admin,
@@ -315,7 +315,7 @@ async fn the_same_users_call_over_grpc() {
         Outcome::Rejected(failed) => failed.code,
         other => panic!("{other:?}"),
     };
-    let refused = code(nobody.put("a:1", "y", Expiry::Never).await);
+    let refused = code(anonymous.put("a:1", "y", Expiry::Never).await);
     assert_eq!(refused, Code::Unauthenticated);
     let wrong = grpc_client(&frontends, Some(("ann", "wrong")));
     let refused = wrong.get("a:1", Consistency::Stale).await.unwrap_err();
@@ -342,10 +342,10 @@ async fn the_same_users_call_over_grpc() {
     assert_eq!(ann.list(&listing("a:")).await.unwrap().entries.len(), 2);
     let refused = ann.list(&listing("a")).await.unwrap_err();
     assert_eq!(refused.code, Code::PermissionDenied);
-    // A watch is told when its rights end.
+    // A watch is told when its permissions end.
     let mut watch = ann.watch("a:", None);
     watch.next().await.unwrap();
-    // Everybody may change the own password, and nothing else.
+    // A user may change its own password, and nothing else.
     let rules = |rules: &[&'static str]| rules.iter().map(|&it| it.into()).collect();
     let scope = kv::client::UserScope::Present;
     let changed = ann.set_user("ann", rules(&["resetpass", ">next"]), scope);

@@ -1,4 +1,4 @@
-//! Nodes whose drivers say that their disks are in no state to lead.
+//! Nodes whose drivers report an unhealthy disk.
 
 use std::time::Duration;
 
@@ -27,7 +27,11 @@ fn an_unfit_node_leaves_the_election_to_a_fit_one_that_has_as_much() {
         cluster.crash(id(1));
         cluster.advance(10 * SECOND);
         assert_eq!(cluster.leader(), Some(id(3)), "{seed}");
-        assert_eq!(cluster.leaders.len(), 2, "{seed}: nobody else led between");
+        assert_eq!(
+            cluster.leaders.len(),
+            2,
+            "{seed}: no other node led between"
+        );
     }
 }
 
@@ -47,7 +51,7 @@ fn an_unfit_node_that_has_more_than_the_others_leads_soon_and_names_its_successo
 }
 
 #[test]
-fn where_all_are_unfit_one_leads_and_knows_nobody_better() {
+fn where_all_are_unfit_one_leads_and_knows_no_better_voter() {
     for seed in 0..50 {
         let mut cluster = three(seed, &[1, 2, 3]);
         assert_eq!(cluster.raft(id(1)).better_disk(), None);

@@ -14,7 +14,7 @@
 //! cut n1 | n2 n3                   both ways; `cut n1 > n2` one way; `heal`
 //! hold n1 > n2                     messages wait; `release`
 //! settle | deliver [n1 > n2] [k]   all messages, or the oldest ones with their contents
-//! drop n1 > n2                     what is under way there
+//! drop n1 > n2                     the messages in flight there
 //! advance 2s | skip 2s             time passes, with or without timers firing
 //! slow n1 | write n1 | fast n1     its disk hangs, finishes one write, works again
 //! crash n1 | restart n1
@@ -303,7 +303,7 @@ impl Story {
             _ => panic!("not a delivery: {what:?}"),
         };
         let mut left: usize = count.map_or(usize::MAX, |count| count.parse().unwrap());
-        // Only what is under way now, not what it sets off.
+        // Only the messages in flight now, not those that they cause.
         left = left.min(self.cluster.wire.len());
         let mut out = String::new();
         while left > 0 {
@@ -495,14 +495,14 @@ fn say(message: &Message) -> String {
         }
         Message::AppendEntries(append) => say_append(append),
         Message::AppendEntriesReply(reply) => say_append_reply(reply),
-        Message::InstallSnapshot(piece) => format!(
+        Message::InstallSnapshot(chunk) => format!(
             "InstallSnapshot {} at {}:{}, {} bytes from {}{}",
-            piece.term,
-            piece.base.index,
-            piece.base.term,
-            piece.data.len(),
-            piece.offset,
-            if piece.done { ", the last" } else { "" }
+            chunk.term,
+            chunk.base.index,
+            chunk.base.term,
+            chunk.data.len(),
+            chunk.offset,
+            if chunk.done { ", the last" } else { "" }
         ),
         Message::InstallSnapshotReply(reply) => match reply.outcome {
             SnapshotOutcome::Received { offset } => {
@@ -526,14 +526,14 @@ fn say(message: &Message) -> String {
             "PullSnapshot {} from {}, {} or later",
             question.term, question.offset, question.floor
         ),
-        Message::SnapshotPiece(piece) => format!(
+        Message::SnapshotPiece(chunk) => format!(
             "SnapshotPiece {} at {}:{}, {} bytes from {}{}",
-            piece.term,
-            piece.base.index,
-            piece.base.term,
-            piece.data.len(),
-            piece.offset,
-            if piece.done { ", the last" } else { "" }
+            chunk.term,
+            chunk.base.index,
+            chunk.base.term,
+            chunk.data.len(),
+            chunk.offset,
+            if chunk.done { ", the last" } else { "" }
         ),
     }
 }

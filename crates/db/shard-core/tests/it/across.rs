@@ -1,4 +1,5 @@
-//! Commands on keys of two groups mean what they mean in one, also when they are repeated after a failure at any step.
+//! Cross-shard commands give the same result as in one group, also when retried after a failure at
+//! any step.
 
 use std::pin::pin;
 use std::sync::Mutex;
@@ -52,7 +53,7 @@ struct Two(Mutex<State>);
 
 impl Two {
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.0.lock().expect("nobody panics")
+        self.0.lock().expect("no holder panics")
     }
 }
 
@@ -88,9 +89,9 @@ impl Coordinator for Two {
         3
     }
 
-    async fn wait(&self, patience: &mut u8) -> bool {
-        *patience -= 1;
-        *patience > 0
+    async fn wait(&self, attempts: &mut u8) -> bool {
+        *attempts -= 1;
+        *attempts > 0
     }
 
     fn unique(&self) -> [u8; 16] {

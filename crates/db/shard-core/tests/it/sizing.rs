@@ -1,4 +1,4 @@
-//! Groups come when all are full, go when the others have room, and then stay.
+//! Groups are added when all are busy and removed when the others have room, without oscillating.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -152,7 +152,7 @@ fn a_new_group_gets_its_part_of_the_load_after_three_looks() {
         assert_eq!(look(loads), None);
     }
     let two = look(&loads).unwrap();
-    assert_eq!(look(&loads), None, "it begins anew");
+    assert_eq!(look(&loads), None, "it starts over");
     assert_eq!(taking_part(&two), [1, 2]);
     assert_eq!(two.groups[&group(2)].nodes.len(), 3);
     let carries = |it: &Configuration, id| {
@@ -255,7 +255,7 @@ fn no_group_comes_that_would_be_no_help() {
     assert!(!next.wanted_of(group(3)).is_empty());
 }
 
-/// However hot a few slots are, the others are spread until nobody has too much of them.
+/// However hot a few slots are, the others are spread until no group has too many of them.
 #[test]
 fn hot_slots_dont_keep_the_others_together() {
     let mut world = World::even(50_000);

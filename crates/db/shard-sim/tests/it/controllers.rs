@@ -1,4 +1,5 @@
-//! MIT 6.5840, lab 5B, 5C, and 2024's controller: who changes configurations fails, is cut off, and comes back.
+//! MIT 6.5840, lab 5B, 5C, and 2024's controller: the controller fails, is partitioned, and
+//! returns.
 //!
 //! An administrator writes which group should have which slots; the leaders of groups do the rest. So the lab's controller is
 //! both of them, and the group that keeps the configurations.
@@ -33,7 +34,9 @@ fn test_recover_ctrler_5b() {
                 .iter()
                 .for_each(|it| story.set_reach(*it, Reach::Down));
             let settled = story.settle(SOON * 2)?;
-            check(settled.is_some(), || "nobody went on".to_owned())?;
+            check(settled.is_some(), || {
+                "the migration did not resume".to_owned()
+            })?;
             killed
                 .iter()
                 .for_each(|it| story.set_reach(*it, Reach::All));
@@ -93,7 +96,9 @@ fn test_partition_controller_join_5c() {
         story.set_reach(old, Reach::Nobody);
         story.set_groups([3], Reach::All);
         let settled = story.settle(SOON * 2)?;
-        check(settled.is_some(), || "nobody went on".to_owned())?;
+        check(settled.is_some(), || {
+            "the migration did not resume".to_owned()
+        })?;
         write(story, &keys, "2")?;
         let before = story.configuration();
         story.set_reach(old, Reach::All);
@@ -138,7 +143,9 @@ fn come_back(story: &mut Story, cut: &[Server], round: u64) -> Told {
     if round.is_multiple_of(2) {
         story.change(toggle(4))?;
         let settled = story.settle(SOON * 4)?;
-        check(settled.is_some(), || "nobody went on".to_owned())?;
+        check(settled.is_some(), || {
+            "the migration did not resume".to_owned()
+        })?;
     }
     cut.iter().for_each(|it| story.set_reach(*it, Reach::All));
     story.run(ms(300))
@@ -268,7 +275,7 @@ fn test_multi_agree_config() {
         let leader = story.leader(CONTROLLER).ok_or("there is no leader")?;
         story.set_reach(leader, Reach::Down);
         story.run(ms(1_000))?;
-        // It is made anew from what that leader has.
+        // It is recreated from that leader's state.
         story.change(|it| Some(it.balance()))?;
         let after = story.configuration();
         let wanted = |it: &Configuration| [1, 2, 3, 4].map(|id| it.wanted_of(group(id)));

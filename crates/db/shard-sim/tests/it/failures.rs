@@ -6,7 +6,8 @@ use crate::{FOUR, SOON, check, found, group, join, keys, leave, ms, read, tell, 
 
 const SEEDS: u64 = 5;
 
-/// `TestJoinLeave5B`: it doesn't end before the group is back, and within 2 s then. After that nobody needs the group any more.
+/// `TestJoinLeave5B`: the change does not end before the group is back, and within 2 s then. After
+/// that the group is no longer needed.
 #[test]
 fn test_join_leave_5b() {
     tell(SEEDS, FOUR, |story| {
@@ -16,7 +17,9 @@ fn test_join_leave_5b() {
         story.set_groups([3], Reach::Down);
         story.change(leave(3))?;
         let settled = story.settle(SOON)?;
-        check(settled.is_none(), || "nobody could read them".to_owned())?;
+        check(settled.is_none(), || {
+            "its slots were unavailable".to_owned()
+        })?;
         story.set_groups([3], Reach::All);
         let settled = story.settle(SOON)?;
         check(settled.is_some(), || "2 s were not enough".to_owned())?;
@@ -82,7 +85,7 @@ fn test_miss_change_5b() {
 
 /// A leader that hears of no configuration, and can't change any, serves what it has.
 #[test]
-fn a_leader_that_is_cut_off_from_the_configurations_serves_on() {
+fn a_leader_partitioned_from_the_controller_keeps_serving() {
     tell(SEEDS, FOUR, |story| {
         let keys = keys(60);
         found(story, [2])?;

@@ -1,5 +1,5 @@
-//! Ctrl-C at every command: what was written arrives first, and the exit code and the last
-//! line say what became of it.
+//! Ctrl-C at every command: written data is delivered first, and the exit code and the last line
+//! report the outcome.
 
 use std::io::{BufRead as _, Write as _};
 use std::net::SocketAddr;
@@ -212,7 +212,7 @@ fn an_unfinished_file_leaves_nothing_behind_and_both_ends_say_so() {
         let refused = other.read().await.unwrap();
         assert_eq!(
             refused,
-            r#"{"failed":{"why":"another file is on its way"}}"#
+            r#"{"failed":{"why":"another file is being received"}}"#
         );
         receiver.interrupt();
         let told = client.read().await.unwrap();

@@ -76,7 +76,7 @@ pub(crate) fn trap_12_the_lease_counts_from_when_the_round_was_sent() {
 }
 
 #[test]
-pub(crate) fn trap_13_a_transfer_voids_the_lease_before_it_tells_anybody() {
+pub(crate) fn trap_13_a_transfer_voids_the_lease_before_it_sends_a_message() {
     let mut cluster = three();
     cluster.elect(id(1));
     cluster.advance(300 * MS);
@@ -99,7 +99,7 @@ pub(crate) fn trap_13_a_transfer_voids_the_lease_before_it_tells_anybody() {
 }
 
 #[test]
-pub(crate) fn trap_13_a_revoked_ticket_elects_nobody() {
+pub(crate) fn trap_13_a_revoked_ticket_elects_no_leader() {
     let mut raft = node(
         &[1],
         HardState {
@@ -180,7 +180,7 @@ pub(crate) fn trap_13_a_removed_leader_hands_over_and_steps_down() {
         .input(id(1), |raft, now| raft.propose_membership(now, &change))
         .unwrap();
     cluster.settle();
-    // Nobody waited for a timeout.
+    // No node waited for a timeout.
     assert!(cluster.leader().is_some_and(|leader| leader != id(1)));
     assert_eq!(cluster.raft(id(1)).role(), RoleKind::Follower);
 }
