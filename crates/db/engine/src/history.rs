@@ -8,6 +8,8 @@ use kv_core::{Effects, EventFilter, HistoryGone, Piece};
 use parking_lot::{Mutex, RwLock};
 use stdx::{ByteSize, LogIndex};
 
+use crate::yielder::Yielder;
+
 /// Receives the effects of every applied entry, in log order. See [`crate::Engine::subscribe`].
 pub type Subscriber = Box<dyn Fn(&Effects) + Send + Sync>;
 
@@ -55,7 +57,20 @@ impl History {
         self.revisions.lock().limit(bytes_max);
     }
 
-    /// The size of the retained changes.
+    /// Compresses the revisions before `end`. For a background thread: 64 MiB take about 0.1 s.
+    pub fn compress(&self, end: LogIndex) {
+        let mut yielder = Yielder::default();
+        loop {
+            let Some(block) = self.revisions.lock().plain_block(end) else {
+                return;
+            };
+            let block = block.compress();
+            self.revisions.lock().replace(block);
+            yielder.yield_if_due();
+        }
+    }
+
+    /// The size of the retained changes before compression.
     pub(crate) fn bytes(&self) -> u64 {
         self.revisions.lock().bytes()
     }

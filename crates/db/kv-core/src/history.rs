@@ -1,10 +1,15 @@
 //! The in-memory history of recent changes, from which watches are served and resumed.
 
+mod block;
+
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use stdx::{ByteSize, LogIndex};
 
+use self::block::BLOCK_BYTES;
+pub use self::block::{Block, PlainBlock};
 use crate::effects::Effects;
 use crate::patched::{Deferred, resolve, resolved_len};
 use crate::planted::{Planted, planted};
@@ -27,10 +32,14 @@ pub struct Piece {
     pub through: LogIndex,
 }
 
-/// A [`Piece`] that still lacks the values of large strings that were changed in place. Building
-/// them takes time, so a caller that holds a lock does it afterwards.
+/// A [`Piece`] that is still compressed, or lacks the values of large strings that were changed in
+/// place. Building it takes time, so a caller that holds a lock does it afterwards.
 #[derive(Clone, Debug)]
 pub struct UnresolvedPiece {
+    from: LogIndex,
+    bytes_max: usize,
+    /// With `revisions`, which follow them, at least the piece.
+    blocks: Vec<Arc<Block>>,
     revisions: Vec<Retained>,
     through: LogIndex,
 }
@@ -50,17 +59,30 @@ struct ChainUse {
 }
 
 impl UnresolvedPiece {
-    /// Builds the missing values.
+    /// Decompresses it and builds the missing values.
     #[must_use]
     pub fn resolve(self) -> Piece {
-        let revisions = self.revisions.into_iter().map(|it| Revision {
-            index: it.index,
-            changes: resolve(it.changes, &it.deferred),
-        });
-        Piece {
-            revisions: revisions.collect(),
-            through: self.through,
+        let older = self.blocks.iter().flat_map(|block| block.revisions());
+        let all = older
+            .filter(|it| it.index >= self.from)
+            .chain(self.revisions);
+        let (mut bytes, mut revisions) = (0, Vec::<Revision>::new());
+        for Retained {
+            index,
+            changes,
+            deferred,
+        } in all
+        {
+            if bytes >= self.bytes_max {
+                let through = revisions.last().map_or(self.through, |last| last.index);
+                return Piece { revisions, through };
+            }
+            let changes = resolve(changes, &deferred);
+            bytes += changes.len();
+            revisions.push(Revision { index, changes });
         }
+        let through = self.through;
+        Piece { revisions, through }
     }
 }
 
@@ -80,6 +102,8 @@ pub struct History {
     first: LogIndex,
     /// The last one that was applied.
     through: LogIndex,
+    /// The revisions before `revisions`, which is then not empty.
+    blocks: VecDeque<Arc<Block>>,
     revisions: VecDeque<Retained>,
     /// A chain takes its memory until the last of its changes is dropped.
     chains: BTreeMap<usize, ChainUse>,
@@ -95,6 +119,7 @@ impl History {
             bytes_max: bytes_max.get(),
             first: applied.next(),
             through: applied,
+            blocks: VecDeque::new(),
             revisions: VecDeque::new(),
             chains: BTreeMap::new(),
             bytes: 0,
@@ -108,7 +133,7 @@ impl History {
         self.trim();
     }
 
-    /// The size of the retained changes.
+    /// The size of the retained changes before compression.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
@@ -142,7 +167,7 @@ impl History {
     pub fn begin_again(&mut self, applied: LogIndex) {
         self.first = applied.next();
         self.through = applied;
-        self.revisions = VecDeque::new();
+        (self.blocks, self.revisions) = Default::default();
         self.chains.clear();
         self.bytes = 0;
     }
@@ -175,21 +200,68 @@ impl History {
         if from < self.first && !planted!(self.planted, WatchSkipsCompacted) {
             return Err(HistoryGone { first: self.first });
         }
+        let mut piece = UnresolvedPiece {
+            from,
+            bytes_max,
+            blocks: Vec::new(),
+            revisions: Vec::new(),
+            through: self.through,
+        };
+        let (mut bytes, mut last) = (0, self.through);
+        let start = self.blocks.partition_point(|it| it.last < from);
+        for block in self.blocks.range(start..) {
+            if bytes >= bytes_max {
+                piece.through = last;
+                return Ok(piece);
+            }
+            // Most of the first one may lie before `from`.
+            bytes += if block.first < from { 0 } else { block.bytes };
+            last = block.last;
+            piece.blocks.push(Arc::clone(block));
+        }
         let start = self.revisions.partition_point(|it| it.index < from);
-        let mut bytes = 0;
-        let mut revisions = Vec::new();
         for revision in self.revisions.range(start..) {
             if bytes >= bytes_max {
-                let through = revisions
-                    .last()
-                    .map_or(self.through, |last: &Retained| last.index);
-                return Ok(UnresolvedPiece { revisions, through });
+                piece.through = last;
+                return Ok(piece);
             }
             bytes += resolved_len(&revision.changes, &revision.deferred);
-            revisions.push(revision.clone());
+            last = revision.index;
+            piece.revisions.push(revision.clone());
         }
-        let through = self.through;
-        Ok(UnresolvedPiece { revisions, through })
+        Ok(piece)
+    }
+
+    /// The oldest uncompressed revisions, if those before `end` fill a block. The latest one is
+    /// never among them.
+    #[must_use]
+    pub fn plain_block(&self, end: LogIndex) -> Option<PlainBlock> {
+        let end = end.min(self.revisions.back()?.index);
+        let (mut bytes, mut revisions) = (0, Vec::new());
+        for revision in self.revisions.iter().take_while(|it| it.index < end) {
+            bytes += revision.changes.len();
+            revisions.push(revision.clone());
+            if bytes >= BLOCK_BYTES {
+                return Some(PlainBlock(revisions));
+            }
+        }
+        None
+    }
+
+    /// Replaces the revisions of [`Self::plain_block`], unless some were dropped since.
+    pub fn replace(&mut self, block: Block) {
+        if self
+            .revisions
+            .front()
+            .is_some_and(|it| it.index == block.first)
+        {
+            let count = self.revisions.partition_point(|it| it.index <= block.last);
+            self.revisions.drain(..count);
+            if self.revisions.len() < self.revisions.capacity() / 8 {
+                self.revisions.shrink_to_fit();
+            }
+            self.blocks.push_back(Arc::new(block));
+        }
     }
 
     fn push(&mut self, index: LogIndex, changes: Bytes) {
@@ -216,20 +288,38 @@ impl History {
         self.trim();
     }
 
-    /// The latest revision is kept however large it is.
+    /// The latest revision is kept however large it is, and a block until none of it fits.
     fn trim(&mut self) {
-        while self.bytes > self.bytes_max && self.revisions.len() > 1 {
-            let oldest = self.revisions.pop_front().expect("there are several");
-            self.bytes -= oldest.changes.len() as u64;
-            self.first = oldest.index.next();
-            for Deferred { value, .. } in &oldest.deferred {
-                let chain = self.chains.get_mut(&value.chain());
-                let chain = chain.expect("`retain` has counted this change");
-                chain.changes -= 1;
-                if chain.changes == 0 {
-                    self.bytes -= chain.bytes;
-                    self.chains.remove(&value.chain());
+        while self.bytes > self.bytes_max && self.revisions.len() + self.blocks.len() > 1 {
+            if let Some(block) = self.blocks.front().map(Arc::clone) {
+                if self.bytes - (block.bytes as u64) < self.bytes_max {
+                    return;
                 }
+                self.blocks.pop_front();
+                self.forget(block.last, block.bytes, block.deferred());
+            } else {
+                let oldest = self.revisions.pop_front().expect("there are several");
+                self.forget(oldest.index, oldest.changes.len(), oldest.deferred.iter());
+            }
+        }
+    }
+
+    /// Accounts for the removal of the revisions through `last`.
+    fn forget<'d>(
+        &mut self,
+        last: LogIndex,
+        bytes: usize,
+        deferred: impl Iterator<Item = &'d Deferred>,
+    ) {
+        self.bytes -= bytes as u64;
+        self.first = last.next();
+        for Deferred { value, .. } in deferred {
+            let chain = self.chains.get_mut(&value.chain());
+            let chain = chain.expect("`retain` has counted this change");
+            chain.changes -= 1;
+            if chain.changes == 0 {
+                self.bytes -= chain.bytes;
+                self.chains.remove(&value.chain());
             }
         }
     }
@@ -289,6 +379,35 @@ mod tests {
         history.begin_again(LogIndex::new(20));
         assert_eq!(seen(&history, 11, 100), Err(21));
         assert_eq!(seen(&history, 21, 100), Ok((vec![], 20)));
+    }
+
+    #[test]
+    fn compression_changes_no_piece_and_retains_no_less() {
+        let mut prng = stdx::Prng::from_seed(1);
+        let mut plain = History::new(ByteSize::kib(400), LogIndex::ZERO);
+        let (mut compressed, mut blocks_max) = (plain.clone(), 0);
+        for index in (1..2_000).map(LogIndex::new) {
+            let changes = Bytes::from(vec![index.get().to_le_bytes()[0]; prng.index(4) * 700]);
+            plain.push(index, changes.clone());
+            compressed.push(index, changes);
+            if let Some(block) = compressed.plain_block(index).filter(|_| prng.chance(1, 20)) {
+                compressed.replace(block.compress());
+            }
+            blocks_max = blocks_max.max(compressed.blocks.len());
+            let from = LogIndex::new(plain.first.get() + prng.below(400));
+            let bytes_max = [0, 1, 5_000, 100_000][prng.index(4)];
+            assert_eq!(
+                compressed.since(from, bytes_max),
+                plain.since(from, bytes_max)
+            );
+            assert!(compressed.bytes() < (400 << 10) + 2 * BLOCK_BYTES as u64);
+        }
+        assert!(blocks_max > 3, "{blocks_max}");
+        // A block whose revisions were dropped meanwhile is ignored.
+        let late = plain.plain_block(plain.next()).unwrap().compress();
+        plain.limit(ByteSize::kib(390));
+        plain.replace(late);
+        assert!(plain.blocks.is_empty());
     }
 
     #[test]

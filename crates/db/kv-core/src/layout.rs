@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | group | u32 BE | a group's data is one range |
 //! | slot | u16 BE | so is a hash slot's, the unit of migration |
-//! | kind | u8 | 0 reserved, 1 records, 255 the group's own state |
+//! | kind | u8 | 0 reserved, 1 records, 2 deadlines, 3 summary, 255 the group's own state |
 //! | key | the rest | ordered within a slot |
 //!
 //! | Value field | Bytes |
@@ -15,7 +15,7 @@
 //! | deadline in ms, 0 = never | LEB128 |
 //! | value | the rest |
 //!
-//! The group's own state is stored at slot 65,535, after all records.
+//! All other kinds are stored at slot 65,535, after all records.
 
 use bytes::BufMut;
 
@@ -26,6 +26,12 @@ pub const PREFIX_BYTES: usize = 7;
 
 /// The kind of a record's key.
 pub const KIND_RECORD: u8 = 1;
+
+/// The kind of an entry of the deadline index. Its key is the deadline, u64 BE, and a record's key.
+pub const KIND_DEADLINE: u8 = 2;
+
+/// The kind of the counts that spare an open from reading the records.
+pub const KIND_SUMMARY: u8 = 3;
 
 /// The kind of the group's own state.
 pub const KIND_STATE: u8 = 255;
@@ -122,7 +128,8 @@ pub fn take_record<'a>(input: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((key, value))
 }
 
-pub(crate) fn put_varint(buf: &mut impl BufMut, mut number: u64) {
+/// Appends a number in LEB128.
+pub fn put_varint(buf: &mut impl BufMut, mut number: u64) {
     while number >= 0x80 {
         buf.put_u8(0x80 | number.to_le_bytes()[0] & 0x7f);
         number >>= 7;
@@ -135,8 +142,10 @@ fn varint_len(number: u64) -> usize {
     usize::try_from(bits.div_ceil(7)).expect("at most ten bytes")
 }
 
+/// Splits a number in LEB128 off the input; `None` if it is malformed.
 #[inline]
-pub(crate) fn split_varint(input: &[u8]) -> Option<(u64, &[u8])> {
+#[must_use]
+pub fn split_varint(input: &[u8]) -> Option<(u64, &[u8])> {
     let (&first, rest) = input.split_first()?;
     if first < 0x80 {
         return Some((u64::from(first), rest));

@@ -55,6 +55,11 @@ const CHECKPOINT_PERIOD: Duration = Duration::from_secs(60);
 /// So much log counts as a change though no key has changed: all of group 0 is such.
 const LOGGED_BYTES_MIN: u64 = 1 << 20;
 
+/// The watch history is compressed after a period in which a group applied at most these bytes.
+/// Under more load, changes leave it too soon to be worth the CPU time.
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
+const QUIET_BYTES_MAX: u64 = 2 << 20;
+
 #[derive(Debug, Default)]
 struct State {
     woken: bool,
@@ -131,6 +136,8 @@ struct Past {
     was_full: bool,
     /// It was said that some data can't be read.
     is_damaged: bool,
+    /// The start of the current [`QUIET_PERIOD`], and the applied bytes and next revision then.
+    period: (Instant, u64, LogIndex),
 }
 
 impl Default for Past {
@@ -141,6 +148,7 @@ impl Default for Past {
             failed: None,
             was_full: false,
             is_damaged: false,
+            period: (Instant::now(), 0, LogIndex::ZERO),
         }
     }
 }
@@ -168,6 +176,7 @@ impl CheckpointThread {
             for (replica, stats) in replicas.iter().zip(&stats) {
                 replica.engine.set_budget(shares.engine);
                 let past = pasts.entry(replica.group).or_insert_with(Past::default);
+                compress_history(replica, past);
                 let reclaims = reclaimer.is_due(replica.group, stats);
                 if past.failed.is_some_and(|at| at.elapsed() < DISK_FULL_PAUSE) {
                     continue;
@@ -366,6 +375,22 @@ impl CheckpointThread {
             metrics::gauge!("kontiki_peer_queue_bytes", "peer" => peer.clone()).set(bytes as f64);
             metrics::counter!("kontiki_peer_dropped_total", "peer" => peer).increment(dropped);
         }
+    }
+}
+
+/// Compresses the changes from before the last period, if that has ended and was quiet.
+fn compress_history(replica: &Replica, past: &mut Past) {
+    let (began, bytes_before, revision) = past.period;
+    if began.elapsed() < QUIET_PERIOD {
+        return;
+    }
+    let (history, bytes) = (
+        replica.engine.history(),
+        replica.applied_bytes.load(Ordering::Relaxed),
+    );
+    past.period = (Instant::now(), bytes, history.next());
+    if bytes.saturating_sub(bytes_before) <= QUIET_BYTES_MAX {
+        history.compress(revision);
     }
 }
 
