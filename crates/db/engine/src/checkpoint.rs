@@ -8,21 +8,24 @@
 //!
 //! A disk without room for it undoes the checkpoint: the log still holds everything, so
 //! the engine goes on as if none had been begun. What the LSM leaves behind when that
-//! happens (half a table, or a background thread that gave up) goes away when it is
+//! happens (half a table, or a compaction that gave up) goes away when it is
 //! opened again, which the next checkpoint does first.
 
 use std::sync::Arc;
 
 use kv_core::SLOT_COUNT;
+use kv_core::layout::split_value;
 use stdx::LogIndex;
 
 use crate::copies::Copies;
+use crate::deadlines::{IndexChanges, write_index};
 use crate::disk::{Disk, Saved, Sink};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry};
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine};
 use crate::state::State;
 use crate::store::{Changed, ChangedList, Checkpoint};
+use crate::summary::Summary;
 use crate::yielder::Yielder;
 
 /// Entries copied out under one hold of the lock: some tens of microseconds.
@@ -41,6 +44,8 @@ const ROOM_LEAST: u64 = 1 << 20;
 pub(crate) struct Cut<C = Vec<Changed>> {
     changed: C,
     saved: Saved,
+    summary: Vec<u8>,
+    index_changes: IndexChanges,
     /// What is on disk counts for nothing: a new generation begins.
     replaces_disk: bool,
     disk: Arc<Disk>,
@@ -58,6 +63,8 @@ impl Cut<ChangedList> {
                 keys: live.store.keys,
                 data_bytes: live.store.data_bytes,
             },
+            summary: Summary::encode(&live.store, live.applied),
+            index_changes: live.store.deadlines.cut(),
             replaces_disk: std::mem::take(&mut live.store.replaces_disk),
             disk: Arc::clone(&live.store.disk),
             changed: live.store.cut(),
@@ -69,6 +76,8 @@ impl Cut<ChangedList> {
         Cut {
             changed: sorted_by_slot(self.changed),
             saved: self.saved,
+            summary: self.summary,
+            index_changes: self.index_changes,
             replaces_disk: self.replaces_disk,
             disk: self.disk,
         }
@@ -187,7 +196,11 @@ impl FjallEngine {
         for chunk in cut.changed.chunks(CHUNK) {
             self.state.write().store.take_back(chunk);
         }
+        let index_changes = cut.index_changes.clone();
         let mut live = self.state.write();
+        if live.store.checkpoint == Checkpoint::Running {
+            live.store.deadlines.take_back(index_changes);
+        }
         live.store.replaces_disk |= cut.replaces_disk;
         live.store.abandon_checkpoint();
     }
@@ -216,6 +229,7 @@ impl FjallEngine {
         let (mut copies, mut yielder) = (Copies::default(), Yielder::default());
         // A new generation has nothing that a tombstone could hide.
         let is_needed = |entry: &Entry| !(cut.replaces_disk && entry.is_tombstone());
+        let mut deadlines = Vec::new();
         for changed in cut.changed.chunk_by(|one, two| one.slot() == two.slot()) {
             let slot = changed[0].slot();
             copies.clear();
@@ -244,11 +258,22 @@ impl FjallEngine {
             copies.sort();
             for (key, stored) in copies.iter() {
                 sink.put(slot, key, stored)?;
+                let header = stored.and_then(split_value);
+                if let Some(deadline_ms @ 1..) = header.map(|(meta, _)| meta.expires_ms) {
+                    deadlines.push((deadline_ms, Box::from(key)));
+                }
             }
             if !sink.hurries {
                 yielder.yield_if_due();
             }
         }
+        let changes = if cut.replaces_disk {
+            &[][..]
+        } else {
+            &cut.index_changes
+        };
+        write_index(sink, changes, &deadlines)?;
+        sink.put_summary(&cut.summary)?;
         Ok(Some(cut.saved.clone()))
     }
 

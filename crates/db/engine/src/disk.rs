@@ -15,6 +15,8 @@
 //! fjall's manifest. Measured against its write batches this costs two thirds of the
 //! CPU time, and it leaves nothing for its journal to lose or to get wrong.
 
+mod sink;
+
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -25,14 +27,21 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, BytesMut};
 use fjall::compaction::Leveled;
 use fjall::config::PinningPolicy;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Slice};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, Slice};
 use kv_core::StateMachine;
-use kv_core::layout::{KIND_RECORD, KIND_STATE, STATE_SLOT, prefix, split_key, split_value};
+use kv_core::layout::{
+    KIND_DEADLINE, KIND_RECORD, KIND_STATE, KIND_SUMMARY, STATE_SLOT, prefix, split_key,
+    split_value,
+};
 use stdx::{LogIndex, Term};
 
+pub(crate) use self::sink::Sink;
+use crate::compactor::Compactor;
+use crate::damage::Damage;
+use crate::deadlines::Deadline;
 use crate::error::{EngineError, says_disk_full};
 use crate::options::Options;
-use crate::paced_sync::{PacedSync, lengths};
+use crate::paced_sync::lengths;
 
 /// The version of everything in the directory.
 const FORMAT_VERSION: u32 = 1;
@@ -112,6 +121,8 @@ pub(crate) struct Disk {
     pub(crate) path: PathBuf,
     pub(crate) generation: u64,
     group: u32,
+    /// `None` while background compaction is paused. It has to go before `lsm`.
+    compactor: Option<Compactor>,
     /// `None` only while it is dropped or opened again.
     lsm: Option<(Database, Keyspace)>,
     /// Bytes that checkpoints may still write before they find the disk full; for tests.
@@ -119,10 +130,7 @@ pub(crate) struct Disk {
     /// Delete the directory when its last user is gone.
     retired: AtomicBool,
     reads: AtomicU64,
-    /// Something that was read isn't what was written.
-    damaged: Arc<AtomicBool>,
-    /// A thread is supervising table merges.
-    is_merging: Arc<AtomicBool>,
+    damage: Damage,
     /// While background compaction is paused: the free bytes at which it resumes.
     pub(crate) resume_at_free_bytes: Option<AtomicU64>,
 }
@@ -217,14 +225,15 @@ impl Disk {
         options: &Options,
     ) -> Result<Self, EngineError> {
         let path = generation_path(dir, generation);
+        let (database, keyspace) = open_lsm(&path, options)?;
         Ok(Self {
             group: options.group,
-            lsm: Some(open_lsm(&path, options, true)?),
+            compactor: Some(Compactor::new(&database, &keyspace)),
+            lsm: Some((database, keyspace)),
             budget: Arc::new(AtomicU64::new(u64::MAX)),
             retired: AtomicBool::new(false),
             reads: AtomicU64::new(0),
-            damaged: Arc::default(),
-            is_merging: Arc::default(),
+            damage: Damage::new(dir),
             resume_at_free_bytes: None,
             generation,
             path,
@@ -232,17 +241,19 @@ impl Disk {
     }
 
     /// Closes and opens the LSM, which removes what failed checkpoints and compactions left
-    /// behind. Its background thread starts again unless compaction is paused.
+    /// behind. Background compaction starts again unless it is paused.
     pub(crate) fn reopen(&mut self, options: &Options) -> Result<(), EngineError> {
-        drop(self.lsm.take());
+        drop((self.compactor.take(), self.lsm.take()));
         let mut attempts = REOPEN_ATTEMPTS;
         loop {
-            match open_lsm(&self.path, options, self.resume_at_free_bytes.is_none()) {
-                Ok(lsm) => {
-                    self.lsm = Some(lsm);
+            match open_lsm(&self.path, options) {
+                Ok((database, keyspace)) => {
+                    let compacts = self.resume_at_free_bytes.is_none();
+                    self.compactor = compacts.then(|| Compactor::new(&database, &keyspace));
+                    self.lsm = Some((database, keyspace));
                     return Ok(());
                 }
-                // Its thread needs a moment to let go of the lock, and gives no sign of it.
+                // A process that is being spawned may still share the lock.
                 Err(EngineError::InUse { .. }) if attempts > 0 => {
                     attempts -= 1;
                     std::thread::sleep(REOPEN_PAUSE);
@@ -252,11 +263,9 @@ impl Disk {
         }
     }
 
-    /// Whether the LSM's background thread ended with an error.
+    /// Whether background compaction ended with an error.
     pub(crate) fn has_compaction_failed(&self) -> bool {
-        // Nothing is ever in its journal, so this writes nothing.
-        self.database()
-            .is_ok_and(|database| database.persist(PersistMode::Buffer).is_err())
+        self.compactor.as_ref().is_some_and(Compactor::has_failed)
     }
 
     /// Bytes that checkpoints may still write; for tests.
@@ -315,6 +324,32 @@ impl Disk {
         }))
     }
 
+    /// The deadline index from one entry on.
+    pub(crate) fn deadlines_from<'d>(
+        &'d self,
+        (deadline_ms, key): &Deadline,
+    ) -> Result<impl Iterator<Item = Result<Deadline, EngineError>> + use<'d>, EngineError> {
+        let from = [
+            &self.own_key(KIND_DEADLINE)[..],
+            &deadline_ms.to_be_bytes(),
+            key,
+        ]
+        .concat();
+        let range = from..self.own_key(KIND_DEADLINE + 1).to_vec();
+        Ok(self.keyspace()?.range(range).map(|pair| {
+            let stored = pair.key().map_err(self.failed("read the deadlines"))?;
+            let split = split_key(&stored).and_then(|(.., key)| key.split_first_chunk());
+            let (deadline_ms, key) = split.ok_or_else(|| self.corrupt("a deadline"))?;
+            Ok((u64::from_be_bytes(*deadline_ms), key.into()))
+        }))
+    }
+
+    /// The last [`crate::summary::Summary`] that was written.
+    pub(crate) fn summary(&self) -> Result<Option<Slice>, EngineError> {
+        let summary = self.keyspace()?.get(self.own_key(KIND_SUMMARY));
+        summary.map_err(self.failed("read the summary"))
+    }
+
     /// Whether the record of a key is hidden.
     pub(crate) fn has_answer(&self, slot: u16, key: &[u8]) -> Result<bool, EngineError> {
         let Some(stored) = self.get(slot, key)? else {
@@ -328,7 +363,7 @@ impl Disk {
     pub(crate) fn saved(&self) -> Result<Saved, EngineError> {
         let state = self
             .keyspace()?
-            .get(self.state_key())
+            .get(self.own_key(KIND_STATE))
             .map_err(self.failed("read the state"))?;
         match state {
             Some(bytes) => Saved::decode(&bytes).ok_or_else(|| self.corrupt("the group's state")),
@@ -341,8 +376,9 @@ impl Disk {
         [&prefix(self.group, slot, KIND_RECORD), key].concat()
     }
 
-    pub(crate) fn state_key(&self) -> [u8; kv_core::layout::PREFIX_BYTES] {
-        prefix(self.group, STATE_SLOT, KIND_STATE)
+    /// The key, or its first bytes, of anything but a record.
+    fn own_key(&self, kind: u8) -> [u8; kv_core::layout::PREFIX_BYTES] {
+        prefix(self.group, STATE_SLOT, kind)
     }
 
     /// The first bytes of all records of a slot.
@@ -357,21 +393,34 @@ impl Disk {
 
     /// An error of the LSM.
     pub(crate) fn failed(&self, action: &'static str) -> impl FnOnce(fjall::Error) -> EngineError {
-        let (path, damaged) = (self.path.clone(), Arc::clone(&self.damaged));
         move |source| {
-            let error = lsm_error(action, path, source);
-            damaged.fetch_or(error.is_damage(), Ordering::Relaxed);
+            let error = lsm_error(action, self.path.clone(), source);
+            if error.is_damage() {
+                self.damage.report();
+            }
             error
         }
     }
 
     /// Whether anything that was read so far isn't what was written.
     pub(crate) fn is_damaged(&self) -> bool {
-        self.damaged.load(Ordering::Relaxed)
+        self.damage.is_found()
+    }
+
+    /// Whether corruption was found since all records were last read, also by an earlier process.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.damage.is_suspected()
+    }
+
+    /// Records that all records were read.
+    pub(crate) fn clear_suspicion(&self) -> Result<(), EngineError> {
+        self.damage
+            .clear()
+            .map_err(file_error("remove the corruption marker of", &self.path))
     }
 
     pub(crate) fn corrupt(&self, what: &'static str) -> EngineError {
-        self.damaged.store(true, Ordering::Relaxed);
+        self.damage.report();
         EngineError::Corrupt {
             path: self.path.clone(),
             what,
@@ -381,98 +430,13 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        drop(self.lsm.take());
+        drop((self.compactor.take(), self.lsm.take()));
         if self.retired.load(Ordering::Relaxed)
             && let Err(error) = remove_generation(&self.path)
         {
             // The next start tries again.
             tracing::warn!(path = %self.path.display(), %error, "an old generation stays on disk");
         }
-    }
-}
-
-/// Puts a stored value under a stored key, or a tombstone.
-type PutStored<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> fjall::Result<()> + 'a;
-
-/// Takes the records of a change, in ascending order of their keys.
-pub(crate) struct Sink<'a> {
-    disk: &'a Disk,
-    key: Vec<u8>,
-    write: &'a mut PutStored<'a>,
-    paced_sync: PacedSync,
-    /// There is no time to leave the disk to others.
-    pub(crate) hurries: bool,
-}
-
-impl Sink<'_> {
-    /// Writes a record, or removes it if there is no value.
-    pub(crate) fn put(
-        &mut self,
-        slot: u16,
-        key: &[u8],
-        stored: Option<&[u8]>,
-    ) -> Result<(), EngineError> {
-        self.key.clear();
-        self.key.extend_from_slice(&self.disk.slot_prefix(slot));
-        self.key.extend_from_slice(key);
-        let bytes = self.key.len() + stored.map_or(0, <[u8]>::len);
-        self.disk.spend(bytes)?;
-        (self.write)(&self.key, stored).map_err(self.disk.failed("write a checkpoint"))?;
-        self.paced_sync.wrote(bytes, self.hurries);
-        Ok(())
-    }
-}
-
-impl Disk {
-    /// Takes from the budget.
-    fn spend(&self, bytes: usize) -> Result<(), EngineError> {
-        let left = self.budget.load(Ordering::Relaxed);
-        if left == u64::MAX {
-            return Ok(());
-        }
-        match left.checked_sub(bytes as u64) {
-            Some(left) => {
-                self.budget.store(left, Ordering::Relaxed);
-                Ok(())
-            }
-            None => Err(EngineError::DiskFull {
-                action: "write a checkpoint",
-                path: self.path.clone(),
-            }),
-        }
-    }
-
-    /// Changes records atomically and durably: `fill` puts them, and says what the
-    /// state is with them; if it says `None`, nothing is changed.
-    pub(crate) fn change(
-        &self,
-        fill: impl FnOnce(&mut Sink<'_>) -> Result<Option<Saved>, EngineError>,
-    ) -> Result<Option<Saved>, EngineError> {
-        let ingestion = self.keyspace()?.start_ingestion();
-        let mut ingestion = ingestion.map_err(self.failed("begin a checkpoint"))?;
-        let mut write = |key: &[u8], stored: Option<&[u8]>| match stored {
-            Some(stored) => ingestion.write(key, stored),
-            None => ingestion.write_tombstone(key),
-        };
-        let mut sink = Sink {
-            disk: self,
-            key: Vec::new(),
-            write: &mut write,
-            paced_sync: PacedSync::new(self.keyspace()?.path(), &self.is_merging),
-            hurries: false,
-        };
-        let Some(saved) = fill(&mut sink)? else {
-            return Ok(None);
-        };
-        let paced_sync = sink.paced_sync;
-        let state = ingestion.write(self.state_key().as_slice(), saved.encode().as_ref());
-        state.map_err(self.failed("write a checkpoint"))?;
-        ingestion
-            .finish()
-            .map_err(self.failed("finish a checkpoint"))?;
-        // Now and then the LSM merges several checkpoints.
-        paced_sync.follow_merging();
-        Ok(Some(saved))
     }
 }
 
@@ -567,11 +531,7 @@ fn replace_current(dir: &Path) -> Result<(), EngineError> {
     })
 }
 
-fn open_lsm(
-    path: &Path,
-    options: &Options,
-    compacts: bool,
-) -> Result<(Database, Keyspace), EngineError> {
+fn open_lsm(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
     let failed = |source| match source {
         fjall::Error::Locked => EngineError::InUse {
             path: path.parent().unwrap_or(path).to_owned(),
@@ -579,8 +539,8 @@ fn open_lsm(
         source => lsm_error("open", path.to_owned(), source),
     };
     let database = Database::builder(path)
-        // The worker only compacts: nothing is ever in the memtable.
-        .worker_threads_unchecked(usize::from(compacts))
+        // Nothing is ever in the memtable, and `Compactor` compacts.
+        .worker_threads_unchecked(0)
         .cache_size(options.cache_bytes.get())
         .manual_journal_persist(true)
         .open()

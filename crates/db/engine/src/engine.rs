@@ -131,7 +131,7 @@ pub trait Engine: Send + Sync {
     }
 
     /// The earliest deadline of any key or lock, in cluster time. A leader whose time has passed it
-    /// should propose a `Tick`.
+    /// should propose a `Tick`. During a warm-up it may be too early, which that `Tick` corrects.
     fn next_deadline(&self) -> Option<u64>;
 
     /// Sizes and counters.

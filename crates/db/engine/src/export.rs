@@ -27,12 +27,16 @@ pub struct Bookmark {
     pub(crate) position: Position,
     /// What memory has of that slot is done: the next key on disk.
     on_disk: Option<Box<[u8]>>,
+    /// The slot was begun in an incomplete store, so records of it were left to the disk.
+    needs_disk: bool,
 }
 
 impl From<Position> for Bookmark {
     fn from(position: Position) -> Self {
-        let on_disk = None;
-        Self { position, on_disk }
+        Self {
+            position,
+            ..Self::default()
+        }
     }
 }
 
@@ -113,7 +117,15 @@ impl Store {
             exported,
         };
         let mut next = Some(from.clone());
-        while let Some(Bookmark { position, on_disk }) = next.take_if(|_| !export.is_full()) {
+        if from.needs_disk && self.complete {
+            // The warm-up has ended, or a clear or a snapshot has replaced everything.
+            let slot = from.position.slot;
+            next = Some(Position { slot, order: 0 }.into());
+        }
+        while let Some(Bookmark {
+            position, on_disk, ..
+        }) = next.take_if(|_| !export.is_full())
+        {
             next = match on_disk {
                 _ if !slots.contains(position.slot) => position.next_slot().map(Bookmark::from),
                 None => export.add_from_memory(position)?,
@@ -161,11 +173,16 @@ impl Export<'_> {
         };
         self.looked_at(table.len() - count);
         Ok(match rest.or(end) {
-            Some(order) => Some(Position { order, ..position }.into()),
+            Some(order) => Some(Bookmark {
+                position: Position { order, ..position },
+                on_disk: None,
+                needs_disk: !store.complete,
+            }),
             None if store.complete => position.next_slot().map(Bookmark::from),
             None => Some(Bookmark {
                 position,
                 on_disk: Some(Box::default()),
+                needs_disk: true,
             }),
         })
     }
@@ -176,16 +193,15 @@ impl Export<'_> {
         position: Position,
         from: &[u8],
     ) -> Result<Option<Bookmark>, EngineError> {
-        // It was not complete before: a clear or a snapshot has replaced everything, which the
-        // exporter detects.
-        if self.store.complete {
-            return Ok(position.next_slot().map(Bookmark::from));
-        }
         for record in self.store.disk.records_from(position.slot, from)? {
             let (key, stored) = record?;
             if self.is_full() {
                 let on_disk = Some(Box::from(&*key));
-                return Ok(Some(Bookmark { position, on_disk }));
+                return Ok(Some(Bookmark {
+                    position,
+                    on_disk,
+                    needs_disk: true,
+                }));
             }
             let in_memory = self.store.slots.find(Located::new(&key));
             match in_memory.map_or_else(|| layout::split_value(&stored), Entry::value) {

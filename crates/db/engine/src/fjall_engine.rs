@@ -100,8 +100,23 @@ impl FjallEngine {
     ///
     /// When the directory can't be used, is in use, holds another format or is corrupt.
     pub fn open(dir: &Path, options: Options) -> Result<Self, EngineError> {
+        Self::open_lazily(dir, options, ByteSize::bytes(u64::MAX))
+    }
+
+    /// As [`Self::open`], but records that take more than `eager_bytes_max` in memory are left to
+    /// [`Self::warm_up_step`]. They are read all the same if the last checkpoint has no summary, or
+    /// a read has found corruption.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`].
+    pub fn open_lazily(
+        dir: &Path,
+        options: Options,
+        eager_bytes_max: ByteSize,
+    ) -> Result<Self, EngineError> {
         let disk = Arc::new(Disk::open(dir, &options)?);
-        let (store, saved) = load(disk, &options)?;
+        let (store, saved) = load(disk, &options, eager_bytes_max.get())?;
         let checkpointed = saved.applied;
         let history = History::new(options.history_bytes_max, checkpointed);
         let mut applier = Applier::default();
@@ -164,9 +179,14 @@ impl FjallEngine {
     pub(crate) fn preparation(&self) -> Preparation {
         let options = IndexOptions {
             dir: self.dir.clone(),
-            memory_bytes_max: self.memory_bytes_max.load(Ordering::Relaxed),
+            memory_bytes_max: self.memory_bytes_max(),
         };
         Preparation::new(&self.state, options)
+    }
+
+    /// See [`Budget`].
+    pub(crate) fn memory_bytes_max(&self) -> u64 {
+        self.memory_bytes_max.load(Ordering::Relaxed)
     }
 
     /// Marks a record as read lately.
@@ -314,6 +334,15 @@ impl FjallEngine {
         let live = &mut *state;
         live.is_applying = true;
         let commands = live.machine.begin(&live.store, payload)?;
+        while !state
+            .store
+            .deadlines
+            .are_known_through(state.machine.now_ms())
+        {
+            let store = &mut state.store;
+            store.deadlines.read_next(&store.disk)?;
+            RwLockWriteGuard::bump(&mut state);
+        }
         loop {
             let live = &mut *state;
             let mut table = Recorded {
@@ -332,7 +361,7 @@ impl FjallEngine {
     /// Drops a few records from memory if there are too many.
     fn evict_some(&self, state: &mut State, evict_at: &mut u16) {
         let store = &mut state.store;
-        let limit = self.memory_bytes_max.load(Ordering::Relaxed);
+        let limit = self.memory_bytes_max();
         if store.resident_bytes <= limit || store.checkpoint != Checkpoint::Idle {
             return;
         }
@@ -354,7 +383,7 @@ impl FjallEngine {
         for _ in 0..2 * usize::from(SLOT_COUNT) / EVICT_SLOTS {
             let mut applier = self.apply_lock.lock();
             let mut state = self.state.write();
-            if state.store.resident_bytes <= self.memory_bytes_max.load(Ordering::Relaxed) {
+            if state.store.resident_bytes <= self.memory_bytes_max() {
                 return;
             }
             self.evict_some(&mut state, &mut applier.evict_at);
@@ -537,10 +566,10 @@ impl Engine for FjallEngine {
         let target = Arc::new(old.next_generation(&self.dir, &self.options)?);
         let header = Self::receive(source, &target)?;
         let options = Options {
-            memory_bytes_max: ByteSize::bytes(self.memory_bytes_max.load(Ordering::Relaxed)),
+            memory_bytes_max: ByteSize::bytes(self.memory_bytes_max()),
             ..self.options
         };
-        let (store, saved) = load(Arc::clone(&target), &options)?;
+        let (store, saved) = load(Arc::clone(&target), &options, u64::MAX)?;
         self.poison_on_error(target.promote(&self.dir, &old))?;
         let mut next = State::new(store, saved);
         let mut state = self.state.write();
@@ -570,7 +599,7 @@ impl Engine for FjallEngine {
 
     fn next_deadline(&self) -> Option<u64> {
         let state = self.state.read();
-        let key = state.store.deadlines.first().map(|(deadline, _)| *deadline);
+        let key = state.store.deadlines.earliest_ms();
         let others = [
             state.store.recent_replies.earliest_ms(),
             state.machine.next_lock_end(),
@@ -603,7 +632,7 @@ impl Engine for FjallEngine {
         let store = &state.store;
         EngineStats {
             keys: kv_core::Table::count(store),
-            expiring_keys: store.deadlines.len() as u64 + store.recent_replies.count(),
+            expiring_keys: store.deadlines.count() + store.recent_replies.count(),
             expired_keys: self.expired.load(Ordering::Relaxed),
             data_bytes: store.data_bytes + store.recent_replies.bytes(),
             resident_keys: store.resident_keys,

@@ -83,7 +83,7 @@ impl<'a> FjallView<'a> {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = Located::new(key);
         let store = self.store();
-        if !store.complete {
+        if store.has_evicted() {
             self.engine.mark_referenced(key.hash);
         }
         Ok(store.find(key)?.filter(Found::is_users))
@@ -176,7 +176,7 @@ impl<'a> FjallView<'a> {
     /// The record of a key, whatever it is.
     pub(crate) fn find_any(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = Located::new(key);
-        if !self.store().complete && is_reserved(key.bytes) {
+        if self.store().has_evicted() && is_reserved(key.bytes) {
             self.engine.mark_referenced(key.hash);
         }
         match self.store().recent_replies.find(key.bytes) {

@@ -4,33 +4,10 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 
 use kv_core::database::{Counts, split};
+use kv_core::layout::put_varint;
 use kv_core::{Meta, SLOT_COUNT, SlotSet};
 
-/// The number of keys by database and slot, for the databases other than 0.
-#[derive(Debug, Default)]
-pub(crate) struct QualifiedCounts(BTreeMap<u8, Vec<u64>>);
-
-impl QualifiedCounts {
-    #[inline]
-    pub(crate) fn record(&mut self, slot: u16, key: &[u8], exists: bool) {
-        if let (database @ 1.., _) = split(key) {
-            let count = &mut self.of(database)[usize::from(slot)];
-            *count = if exists { *count + 1 } else { *count - 1 };
-        }
-    }
-
-    pub(crate) fn add(&mut self, other: Self) {
-        for (database, counts) in other.0 {
-            let sums = self.of(database).iter_mut();
-            sums.zip(counts).for_each(|(sum, count)| *sum += count);
-        }
-    }
-
-    fn of(&mut self, database: u8) -> &mut [u64] {
-        let entry = self.0.entry(database);
-        entry.or_insert_with(|| vec![0; SLOT_COUNT.into()])
-    }
-}
+use crate::per_slot::PerSlot;
 
 /// The number of user keys that have a deadline, by database.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,22 +18,17 @@ impl ExpiringCounts {
     #[inline]
     pub(crate) fn record(&mut self, key: &[u8], meta: Meta, exists: bool) {
         if meta.expires_ms != 0 && !meta.kind.is_hidden() {
-            let count = &mut self.0[usize::from(split(key).0)];
-            *count = if exists { *count + 1 } else { *count - 1 };
+            step(&mut self.0[usize::from(split(key).0)], exists);
         }
-    }
-
-    pub(crate) fn add(&mut self, other: Self) {
-        let sums = self.0.iter_mut();
-        sums.zip(other.0).for_each(|(sum, count)| *sum += count);
     }
 }
 
 /// Counts user keys, in memory or not.
 #[derive(Debug)]
 pub(crate) struct KeyCounts {
-    by_slot: Vec<u64>,
-    pub(crate) qualified: QualifiedCounts,
+    all: SlotCounts,
+    /// The keys of the databases other than 0.
+    qualified: BTreeMap<u8, Box<SlotCounts>>,
     pub(crate) expiring: ExpiringCounts,
     /// Random, so that the stamps of other replicas and of earlier stores differ.
     instance: u64,
@@ -64,39 +36,42 @@ pub(crate) struct KeyCounts {
     changes: u64,
 }
 
-impl KeyCounts {
-    pub(crate) fn new(by_slot: Vec<u64>) -> Self {
-        assert_eq!(by_slot.len(), usize::from(SLOT_COUNT));
-        Self {
-            by_slot,
-            qualified: QualifiedCounts::default(),
-            expiring: ExpiringCounts::default(),
-            instance: RandomState::new().hash_one(()),
-            changes: 0,
-        }
-    }
+#[derive(Debug, Default)]
+struct SlotCounts(PerSlot<u64>);
 
+impl KeyCounts {
     /// Records that a key was created or deleted.
     #[inline]
-    pub(crate) fn record(&mut self, slot: u16, exists: bool) {
-        let count = &mut self.by_slot[usize::from(slot)];
-        *count = if exists { *count + 1 } else { *count - 1 };
+    pub(crate) fn record(&mut self, slot: u16, key: &[u8], exists: bool) {
+        step(self.all.0.get_mut(slot), exists);
+        if let (database @ 1.., _) = split(key) {
+            let counts = self.qualified.entry(database).or_default();
+            step(counts.0.get_mut(slot), exists);
+        }
         self.changes += 1;
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.all.add(&other.all);
+        for (database, counts) in &other.qualified {
+            self.qualified.entry(*database).or_default().add(counts);
+        }
+        let sums = self.expiring.0.iter_mut().zip(other.expiring.0);
+        sums.for_each(|(sum, count)| *sum += count);
     }
 
     /// Zero for a slot that does not exist.
     pub(crate) fn of_slot(&self, slot: u16) -> u64 {
-        self.by_slot.get(usize::from(slot)).copied().unwrap_or(0)
+        self.all.of(slot)
     }
 
     /// The keys of each database outside some slots, given the number of all keys.
     pub(crate) fn of_databases(&self, total: u64, excluded: &SlotSet) -> Counts {
-        let within =
-            |counts: &[u64]| -> u64 { excluded.iter().map(|it| counts[usize::from(it)]).sum() };
+        let within = |counts: &SlotCounts| -> u64 { excluded.iter().map(|it| counts.of(it)).sum() };
         let mut counts = Counts::default();
-        counts[0] = total - within(&self.by_slot);
-        for (database, by_slot) in &self.qualified.0 {
-            let count = by_slot.iter().sum::<u64>() - within(by_slot);
+        counts[0] = total - within(&self.all);
+        for (database, by_slot) in &self.qualified {
+            let count = by_slot.iter().map(|(_, count)| count).sum::<u64>() - within(by_slot);
             counts[usize::from(*database)] = count;
             counts[0] -= count;
         }
@@ -107,10 +82,76 @@ impl KeyCounts {
     pub(crate) const fn stamp(&self) -> [u64; 2] {
         [self.instance, self.changes]
     }
+
+    /// For each database, its expiring keys and its counts by slot. Those of database 0 include the
+    /// keys of all others.
+    pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
+        for (database, expiring) in (0..).zip(self.expiring.0) {
+            put_varint(bytes, expiring);
+            let counts = match database {
+                0 => Some(&self.all),
+                _ => self.qualified.get(&database).map(Box::as_ref),
+            };
+            let mut last_slot = 0;
+            for (slot, count) in counts.into_iter().flat_map(SlotCounts::iter) {
+                put_varint(bytes, count);
+                put_varint(bytes, u64::from(slot - last_slot));
+                last_slot = slot;
+            }
+            put_varint(bytes, 0);
+        }
+    }
+
+    pub(crate) fn decode(number: &mut impl FnMut() -> Option<u64>) -> Option<Self> {
+        let mut counts = Self::default();
+        for (database, expiring) in (0..).zip(&mut counts.expiring.0) {
+            *expiring = number()?;
+            let mut slot = 0_u16;
+            while let count @ 1.. = number()? {
+                let next = slot.checked_add(u16::try_from(number()?).ok()?);
+                slot = next.filter(|slot| *slot < SLOT_COUNT)?;
+                let by_slot = match database {
+                    0 => &mut counts.all,
+                    _ => counts.qualified.entry(database).or_default(),
+                };
+                *by_slot.0.get_mut(slot) = count;
+            }
+        }
+        Some(counts)
+    }
 }
 
 impl Default for KeyCounts {
     fn default() -> Self {
-        Self::new(vec![0; SLOT_COUNT.into()])
+        Self {
+            all: SlotCounts::default(),
+            qualified: BTreeMap::new(),
+            expiring: ExpiringCounts::default(),
+            instance: RandomState::new().hash_one(()),
+            changes: 0,
+        }
     }
+}
+
+impl SlotCounts {
+    fn of(&self, slot: u16) -> u64 {
+        self.0.get(slot).copied().unwrap_or(0)
+    }
+
+    /// The slots that have keys.
+    fn iter(&self) -> impl Iterator<Item = (u16, u64)> {
+        let counts = self.0.iter().map(|(slot, count)| (slot, *count));
+        counts.filter(|(_, count)| *count > 0)
+    }
+
+    fn add(&mut self, other: &Self) {
+        for (slot, count) in other.iter() {
+            *self.0.get_mut(slot) += count;
+        }
+    }
+}
+
+#[inline]
+const fn step(count: &mut u64, is_up: bool) {
+    *count = if is_up { *count + 1 } else { *count - 1 };
 }

@@ -17,10 +17,10 @@ mod tree;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kv_core::ListQuery;
 use parking_lot::Mutex;
@@ -30,6 +30,7 @@ use self::log::KeyLog;
 use self::spill::Spill;
 use self::tree::Tree;
 use crate::error::EngineError;
+use crate::pool::Pool;
 
 /// Bytes of the log that writers pass to the merger at once.
 const SEGMENT_BYTES: usize = 32 << 10;
@@ -45,6 +46,8 @@ const MERGE_PAUSE: Duration = Duration::from_millis(20);
 
 /// While keys are created faster than a segment per pause, the merger waits for this much backlog.
 const MERGE_BATCH_BYTES: usize = 8 << 20;
+
+static POOL: Pool = Pool::new("key-index", 1);
 
 /// The index of a store. Readers activate it under the engine's read lock.
 #[derive(Debug, Default)]
@@ -65,8 +68,6 @@ struct Active {
     tail: KeyLog,
     backlog_bytes_max: u64,
     shared: Arc<SharedIndex>,
-    /// Wakes the merger, which ends when this is dropped.
-    merger: SyncSender<()>,
 }
 
 /// The part of an index that is used without the engine's lock.
@@ -76,6 +77,8 @@ pub(crate) struct SharedIndex {
     pub(crate) build: Mutex<Build>,
     published: Mutex<Published>,
     spill: Arc<Spill>,
+    /// Segments that the merger has not handled. The pool has a task while there are any.
+    sealed: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -137,18 +140,12 @@ impl Active {
             build: Mutex::default(),
             published: Mutex::default(),
             spill: Spill::new(options.dir.clone(), options.memory_bytes_max / 8),
+            sealed: AtomicUsize::new(0),
         });
-        let (merger, wakeups) = sync_channel(1);
-        let index = Arc::clone(&shared);
-        let thread = thread::Builder::new().name("key-index".to_owned());
-        if let Err(error) = thread.spawn(move || merge_in_background(&index, &wakeups)) {
-            tracing::warn!("no thread for the key index; listings will update it: {error}");
-        }
         Self {
             tail: KeyLog::default(),
             backlog_bytes_max: (options.memory_bytes_max / 4).max(BACKLOG_LIMIT_BYTES_MIN),
             shared,
-            merger,
         }
     }
 
@@ -165,15 +162,10 @@ impl Active {
         published.backlog.push_back(Arc::new(segment));
         let is_within_limit = published.backlog_bytes as u64 <= self.backlog_bytes_max;
         drop(published);
-        self.wake_merger();
-        is_within_limit
-    }
-
-    fn wake_merger(&self) {
-        match self.merger.try_send(()) {
-            // It will run anyway, or it never started and listings do its work.
-            Ok(()) | Err(TrySendError::Full(()) | TrySendError::Disconnected(())) => {}
+        if self.shared.sealed.fetch_add(1, Ordering::AcqRel) == 0 {
+            merge_in_background(&self.shared);
         }
+        is_within_limit
     }
 }
 
@@ -252,26 +244,34 @@ impl KeySnapshot {
     }
 }
 
-fn merge_in_background(index: &SharedIndex, wakeups: &Receiver<()>) {
-    // Elsewhere the priority belongs to the whole process.
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::setpriority_process(None, 19) {
-        tracing::debug!("the key index is updated at normal priority: {error}");
-    }
-    while wakeups.recv().is_ok() {
-        loop {
-            thread::sleep(MERGE_PAUSE);
-            let is_batch_full = index.published.lock().backlog_bytes >= MERGE_BATCH_BYTES;
-            if wakeups.try_recv().is_err() || is_batch_full {
-                break;
-            }
+/// Merges once no segment has been sealed for a pause, or a batch is full.
+fn merge_in_background(index: &Arc<SharedIndex>) {
+    let (index, mut seen) = (Arc::downgrade(index), 1);
+    let mut due = Instant::now() + MERGE_PAUSE;
+    POOL.submit(move || {
+        // Elsewhere the priority belongs to the whole process.
+        #[cfg(target_os = "linux")]
+        if let Err(error) = rustix::process::setpriority_process(None, 19) {
+            tracing::debug!("the key index is updated at normal priority: {error}");
+        }
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        due = Instant::now() + MERGE_PAUSE;
+        let Some(index) = index.upgrade() else {
+            return false;
+        };
+        let sealed = index.sealed.load(Ordering::Acquire);
+        let is_burst = core::mem::replace(&mut seen, sealed) < sealed;
+        if is_burst && index.published.lock().backlog_bytes < MERGE_BATCH_BYTES {
+            return true;
         }
         if !index.build.is_locked()
             && let Err(error) = index.merge()
         {
             tracing::warn!("could not update the key index: {error}");
         }
-    }
+        (seen, due) = (1, Instant::now() + MERGE_PAUSE);
+        index.sealed.fetch_sub(sealed, Ordering::AcqRel) > sealed
+    });
 }
 
 #[cfg(test)]

@@ -19,8 +19,8 @@
 //!
 //! # Trade-offs
 //!
-//! * Memory first: a write costs a hash table's price, a restart costs reading
-//!   everything (a million records take half a second to a second).
+//! * Memory first: a write costs a hash table's price, and after a restart reads go to
+//!   the disk until the records are loaded (about a million a second).
 //! * One lock: simple, and the applier, which is one thread anyway, takes it for
 //!   microseconds at a time; a view held for long holds up the applier.
 //! * Checkpoints are durable and atomic by themselves, so nothing depends on the LSM's
@@ -35,9 +35,12 @@
 
 mod checkpoint;
 mod compaction;
+mod compactor;
 mod compat;
 mod copies;
 mod cursor;
+mod damage;
+mod deadlines;
 mod deferred;
 mod disk;
 mod disk_snapshot;
@@ -58,6 +61,8 @@ mod memory;
 mod memory_snapshot;
 mod options;
 mod paced_sync;
+mod per_slot;
+mod pool;
 mod prefetch;
 mod preparation;
 mod recent_replies;
@@ -69,8 +74,10 @@ mod snapshot;
 mod snapshot_images;
 mod state;
 mod store;
+mod summary;
 mod union;
 mod view;
+mod warm_up;
 mod yielder;
 
 #[expect(deprecated, reason = "former names stay importable")]

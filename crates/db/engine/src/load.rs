@@ -1,8 +1,8 @@
-//! Reading everything into memory at the start.
+//! Opening a store: lazily from the summary of the last checkpoint, or by reading all records.
 //!
-//! Slots are ranges of the LSM, so threads share them out; each builds its slots' tables
-//! at their final size. What doesn't fit the memory limit stays on disk, but is counted,
-//! and its deadline is kept.
+//! In the second case threads share out the slots, which are ranges of the LSM; each builds its
+//! slots' tables at their final size. What doesn't fit the memory limit stays on disk, but is
+//! counted, and its deadline is kept.
 
 use std::num::NonZeroUsize;
 use std::ops::Range;
@@ -12,34 +12,57 @@ use std::thread;
 use kv_core::SLOT_COUNT;
 use kv_core::layout::{PREFIX_BYTES, split_key, split_value};
 
+use crate::deadlines::{Deadline, Deadlines};
 use crate::disk::{Disk, Saved};
-use crate::entry::{Entry, ON_DISK};
+use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, ON_DISK};
 use crate::error::EngineError;
-use crate::key_counts::{ExpiringCounts, KeyCounts, QualifiedCounts};
+use crate::key_counts::KeyCounts;
 use crate::options::Options;
 use crate::slots::{Slot, Slots};
 use crate::store::{Answers, Store};
+use crate::summary::Summary;
 
 /// More threads than this wait for the disk rather than the CPU.
 const THREADS_MAX: usize = 4;
 
 /// What one thread has read.
+#[derive(Default)]
 struct Loaded {
-    slots: Vec<Slot>,
-    /// The number of user keys in each of them.
-    counts: Vec<u64>,
-    qualified: QualifiedCounts,
-    expiring: ExpiringCounts,
-    deadlines: Vec<(u64, Box<[u8]>)>,
+    slots: Vec<(u16, Slot)>,
+    counts: KeyCounts,
+    deadlines: Vec<Deadline>,
     keys: u64,
     data_bytes: u64,
     answers: Answers,
-    complete: bool,
+    is_partial: bool,
+}
+
+/// Opens the store of a disk. It is lazy if the records take more than `eager_bytes_max` in memory,
+/// the checkpoint has a summary, and no corruption was found since all records were last read.
+pub(crate) fn load(
+    disk: Arc<Disk>,
+    options: &Options,
+    eager_bytes_max: u64,
+) -> Result<(Store, Saved), EngineError> {
+    let saved = disk.saved()?;
+    let summary = Summary::read(&disk, &saved)?;
+    let lacks_summary = summary.is_none() && saved.keys > 0;
+    let is_large = saved.data_bytes + saved.keys * ENTRY_OVERHEAD_BYTES as u64 > eager_bytes_max;
+    if let Some(summary) = summary.filter(|_| is_large && !disk.is_suspect()) {
+        let first = disk.slot_prefix(0).to_vec();
+        let mut store = Store::new(disk, Slots::default(), &saved, summary, false);
+        store.unloaded_from = Some(first);
+        return Ok((store, saved));
+    }
+    let mut store = read_all(disk, &saved, options)?;
+    store.disk.clear_suspicion()?;
+    // Makes a checkpoint due, so that the next open has a summary.
+    store.dirty_bytes = u64::from(lacks_summary);
+    Ok((store, saved))
 }
 
 /// Reads all records of a disk, and checks that they are as many as its state says.
-pub(crate) fn load(disk: Arc<Disk>, options: &Options) -> Result<(Store, Saved), EngineError> {
-    let saved = disk.saved()?;
+fn read_all(disk: Arc<Disk>, saved: &Saved, options: &Options) -> Result<Store, EngineError> {
     let threads = thread::available_parallelism()
         .map_or(1, NonZeroUsize::get)
         .min(THREADS_MAX);
@@ -62,29 +85,21 @@ pub(crate) fn load(disk: Arc<Disk>, options: &Options) -> Result<(Store, Saved),
     if (keys, data_bytes) != (saved.keys, saved.data_bytes) {
         return Err(disk.corrupt("the number of records differs from its state's"));
     }
-    let complete = parts.iter().all(|part| part.complete);
-    let answers = Answers {
-        count: parts.iter().map(|part| part.answers.count).sum(),
-        bytes: parts.iter().map(|part| part.answers.bytes).sum(),
-        pages: parts.iter().map(|part| part.answers.pages).sum(),
-    };
-    let (mut slots, mut counts, mut deadlines) = (Vec::new(), Vec::new(), Vec::new());
-    let mut qualified = QualifiedCounts::default();
-    let mut expiring = ExpiringCounts::default();
+    let complete = !parts.iter().any(|part| part.is_partial);
+    let (mut slots, mut summary, mut deadlines) =
+        (Slots::default(), Summary::default(), Vec::new());
     for part in parts {
-        expiring.add(part.expiring);
-        qualified.add(part.qualified);
-        slots.extend(part.slots);
-        counts.extend(part.counts);
+        summary.answers.count += part.answers.count;
+        summary.answers.bytes += part.answers.bytes;
+        summary.answers.pages += part.answers.pages;
+        summary.counts.add(&part.counts);
         deadlines.extend(part.deadlines);
+        for (slot, entries) in part.slots {
+            *slots.slot_mut(slot) = entries;
+        }
     }
-    let mut store = Store::new(disk, Slots::from_slots(slots), &saved, complete);
-    store.deadlines = deadlines.into_iter().collect();
-    store.answers = answers;
-    store.counts = KeyCounts::new(counts);
-    store.counts.qualified = qualified;
-    store.counts.expiring = expiring;
-    Ok((store, saved))
+    summary.deadlines = Deadlines::of_records(deadlines, &disk)?;
+    Ok(Store::new(disk, slots, saved, summary, complete))
 }
 
 /// All slots in as many consecutive ranges.
@@ -96,55 +111,47 @@ fn slot_ranges(count: usize) -> impl Iterator<Item = Range<u16>> {
 }
 
 fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, EngineError> {
-    let mut loaded = Loaded {
-        slots: Vec::with_capacity(range.len()),
-        counts: vec![0; range.len()],
-        qualified: QualifiedCounts::default(),
-        expiring: ExpiringCounts::default(),
-        deadlines: Vec::new(),
-        keys: 0,
-        data_bytes: 0,
-        answers: Answers::default(),
-        complete: true,
-    };
-    let first_slot = range.start;
+    let mut loaded = Loaded::default();
     let (from, to) = (disk.slot_prefix(range.start), disk.slot_prefix(range.end));
-    let mut entries: Vec<Entry> = Vec::new();
+    let (mut last_slot, mut entries) = (range.start, Vec::new());
     let mut resident_bytes = 0;
     for pair in disk.keyspace()?.range::<[u8; PREFIX_BYTES], _>(from..to) {
-        let (stored_key, stored) = pair.into_inner().map_err(disk.failed("read all records"))?;
+        let pair = pair.into_inner();
+        let (stored_key, stored) = pair.map_err(|error| disk.failed("read all records")(error))?;
         let key = split_key(&stored_key).filter(|&(_, slot, ..)| range.contains(&slot));
         let (_, slot, _, key) = key.ok_or_else(|| disk.corrupt("a key"))?;
-        while loaded.slots.len() < usize::from(slot - first_slot) {
-            loaded
-                .slots
-                .push(Slot::from_entries(std::mem::take(&mut entries)));
+        if slot != last_slot {
+            loaded.add_slot(last_slot, std::mem::take(&mut entries));
+            last_slot = slot;
         }
         let (meta, value) =
             split_value(&stored).ok_or_else(|| disk.corrupt("a record's header"))?;
         loaded.keys += 1;
         if !meta.kind.is_hidden() {
-            loaded.qualified.record(slot, key, true);
+            loaded.counts.record(slot, key, true);
         }
-        loaded.counts[usize::from(slot - first_slot)] += u64::from(!meta.kind.is_hidden());
         loaded.data_bytes += (key.len() + value.len()) as u64;
         loaded.answers.add(meta, key.len() + value.len());
         if meta.expires_ms != 0 {
-            loaded.expiring.record(key, meta, true);
+            loaded.counts.expiring.record(key, meta, true);
             loaded.deadlines.push((meta.expires_ms, Box::from(key)));
         }
         if resident_bytes >= budget {
-            loaded.complete = false;
+            loaded.is_partial = true;
             continue;
         }
         let entry = Entry::stored(ON_DISK, key, &stored);
         resident_bytes += entry.memory_bytes();
         entries.push(entry);
     }
-    while loaded.slots.len() < range.len() {
-        loaded
-            .slots
-            .push(Slot::from_entries(std::mem::take(&mut entries)));
-    }
+    loaded.add_slot(last_slot, entries);
     Ok(loaded)
+}
+
+impl Loaded {
+    fn add_slot(&mut self, slot: u16, entries: Vec<Entry>) {
+        if !entries.is_empty() {
+            self.slots.push((slot, Slot::from_entries(entries)));
+        }
+    }
 }

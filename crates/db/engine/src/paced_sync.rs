@@ -11,14 +11,12 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often tables are looked at while they are merged, and when that is taken to be over.
+/// How often tables are looked at while they are merged.
 const LOOK: Duration = Duration::from_millis(5);
-const LOOKS_IN_VAIN: u32 = 100;
 /// Pieces that are synced together in a hurry.
 const HURRIED_PIECES: usize = 8;
 /// Files that are held at once. With more tables than this, some go at once.
@@ -31,8 +29,6 @@ pub(crate) struct PacedSync {
     tables: HashMap<PathBuf, Table>,
     /// Written since the last piece.
     waiting: usize,
-    /// Whether a thread is supervising merges.
-    is_merging: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -42,8 +38,8 @@ struct Table {
 }
 
 impl PacedSync {
-    /// For the LSM's directory. `is_merging` is the same for all of its checkpoints.
-    pub(crate) fn new(lsm: &Path, is_merging: &Arc<AtomicBool>) -> Self {
+    /// For the LSM's directory.
+    pub(crate) fn new(lsm: &Path) -> Self {
         let directory = lsm.join("tables");
         // What can't be read has no table that grows, or the LSM says what is wrong.
         let lengths = lengths(&directory).unwrap_or_default();
@@ -55,7 +51,6 @@ impl PacedSync {
             tables: tables.collect(),
             directory,
             waiting: 0,
-            is_merging: Arc::clone(is_merging),
         }
     }
 
@@ -104,30 +99,26 @@ impl PacedSync {
         Ok(is_busy)
     }
 
-    /// Looks after the merging that follows a checkpoint, in a thread that ends with it. The LSM gives no sign of what
-    /// it writes, so this looks at the lengths of its tables.
-    pub(crate) fn follow_merging(mut self) {
-        if self.is_merging.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let is_merging = Arc::clone(&self.is_merging);
-        let follow = move || {
-            let mut in_vain = 0;
-            while in_vain < LOOKS_IN_VAIN {
-                thread::sleep(LOOK);
-                in_vain = match self.sync() {
-                    Ok(true) => 0,
-                    Ok(false) => in_vain + 1,
-                    // The generation is gone, or the LSM will say what is wrong.
-                    Err(_) => break,
-                };
+    /// Paces a compaction from a second thread. The LSM gives no sign of what it writes, so that
+    /// thread looks at the lengths of its tables.
+    pub(crate) fn during<T>(mut self, compact: impl FnOnce() -> T) -> T {
+        let (running, ended) = mpsc::sync_channel::<()>(0);
+        let pace = move || {
+            let mut is_running = true;
+            while is_running {
+                is_running = ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout);
+                // After an error the LSM will say what is wrong.
+                is_running &= self.sync().is_ok();
             }
-            self.is_merging.store(false, Ordering::Release);
         };
-        let thread = thread::Builder::new().name("engine-merging".to_owned());
-        if thread.spawn(follow).is_err() {
-            is_merging.store(false, Ordering::Release);
-        }
+        thread::scope(|scope| {
+            let thread = thread::Builder::new().name("engine-sync".to_owned());
+            if let Err(error) = thread.spawn_scoped(scope, pace) {
+                tracing::debug!("a compaction is not paced: {error}");
+            }
+            let _running = running;
+            compact()
+        })
     }
 }
 
@@ -154,7 +145,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let tables = directory.path().join("tables");
         fs::create_dir(&tables).unwrap();
-        let mut paced_sync = PacedSync::new(directory.path(), &Arc::default());
+        let mut paced_sync = PacedSync::new(directory.path());
         assert!(!paced_sync.sync().unwrap());
         fs::write(tables.join("1"), "some").unwrap();
         assert!(paced_sync.sync().unwrap());

@@ -181,7 +181,7 @@ fn build_step(state: &RwLock<State>, index: &SharedIndex) -> Result<(), EngineEr
         build.scan_disk(&disk)?;
     } else {
         let store = &state.read().store;
-        build.scan_memory(&store.slots, (!store.complete).then_some(&*store.disk));
+        build.scan_memory(&store.slots, &store.disk, store.complete);
     }
     index.advance(&mut build)
 }

@@ -36,6 +36,11 @@ struct Rest {
 }
 
 impl SlotRemoval {
+    /// The store has become complete, so the disk no longer supplies the keys that `begun` lacks.
+    pub(crate) fn restart_slot(&mut self) {
+        self.begun = None;
+    }
+
     /// A slot has a new record.
     #[inline]
     pub(crate) fn forget(&mut self, slot: u16) {

@@ -7,10 +7,11 @@
 //! ranges of the order.
 
 use hashbrown::HashTable;
-use kv_core::{SLOT_COUNT, hash_slot};
+use kv_core::hash_slot;
 
 use crate::cursor::{ORDER_BITS, hash_key, order_of};
 use crate::entry::Entry;
+use crate::per_slot::PerSlot;
 
 /// A part is split when it has more entries than this.
 const PART_ENTRIES_MAX: usize = 4_096;
@@ -44,10 +45,9 @@ impl<'k> Located<'k> {
 }
 
 /// All slots.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Slots {
-    // Invariant: SLOT_COUNT of them.
-    slots: Vec<Slot>,
+    slots: PerSlot<Slot>,
 }
 
 /// The entries of one slot.
@@ -76,29 +76,16 @@ struct Part {
     table: HashTable<Entry>,
 }
 
-impl Default for Slots {
-    fn default() -> Self {
-        Self {
-            slots: (0..SLOT_COUNT).map(|_| Slot::default()).collect(),
-        }
-    }
-}
-
 impl Slots {
-    /// Slots made elsewhere, all of them in order.
-    pub(crate) fn from_slots(slots: Vec<Slot>) -> Self {
-        assert_eq!(slots.len(), usize::from(SLOT_COUNT));
-        Self { slots }
-    }
-
     #[inline]
     pub(crate) fn slot(&self, slot: u16) -> &Slot {
-        &self.slots[usize::from(slot)]
+        static EMPTY: Slot = Slot::One(HashTable::new());
+        self.slots.get(slot).unwrap_or(&EMPTY)
     }
 
     #[inline]
     pub(crate) fn slot_mut(&mut self, slot: u16) -> &mut Slot {
-        &mut self.slots[usize::from(slot)]
+        self.slots.get_mut(slot)
     }
 
     #[expect(clippy::inline_always, reason = "every read comes through here")]
@@ -126,8 +113,16 @@ impl Slots {
             .find_mut(key.hash, |entry| entry.key() == key.bytes)
     }
 
+    /// Keeps the entries of a slot for which the predicate holds.
+    pub(crate) fn retain(&mut self, slot: u16, keep: impl FnMut(&mut Entry) -> bool) {
+        if self.slots.get(slot).is_some() {
+            self.slot_mut(slot).retain(keep);
+        }
+    }
+
+    /// At least the slots that have entries.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Slot> {
-        self.slots.iter()
+        self.slots.iter().map(|(_, slot)| slot)
     }
 
     /// Brings the memory around some keys, by slot and hash, into the CPU cache.
@@ -186,6 +181,14 @@ impl Slot {
                 let part = parts.part_of(order_of(hash));
                 &mut parts.parts[part].table
             }
+        }
+    }
+
+    /// Makes room for so many entries in all, if they fit one table.
+    pub(crate) fn grow_to(&mut self, count: u64) {
+        if let (Self::One(table), Ok(count @ ..=PART_ENTRIES_MAX)) = (self, usize::try_from(count))
+        {
+            table.reserve(count.saturating_sub(table.len()), rehash);
         }
     }
 
@@ -257,7 +260,7 @@ impl Slot {
     }
 
     /// Keeps the entries for which the predicate holds.
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&mut Entry) -> bool) {
+    fn retain(&mut self, mut keep: impl FnMut(&mut Entry) -> bool) {
         match self {
             Self::One(table) => table.retain(&mut keep),
             Self::Many(parts) => {

@@ -1,8 +1,8 @@
 //! The records of one group: memory first, disk behind.
 //!
 //! Memory is authoritative for a key that it has, as a record or a tombstone. Any other key is as
-//! the last checkpoint left it on disk. While `complete` holds (nothing was ever evicted), such a
-//! key does not exist, and the disk is not read.
+//! the last checkpoint left it on disk. While `complete` holds (all is loaded, nothing evicted),
+//! such a key does not exist, and the disk is not read.
 //!
 //! **Epochs.** A checkpoint writes the records as they are at its *cut*, while entries continue to
 //! be applied. At the cut the epoch's parity changes. An entry carries the parity of the epoch that
@@ -10,9 +10,10 @@
 //! `images`, where the checkpoint finds it. When the checkpoint ends, no entry of the old parity is
 //! left.
 
+mod changed;
 mod in_place;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kv_core::collections::is_reserved;
@@ -20,6 +21,8 @@ use kv_core::database::Counts;
 use kv_core::layout::split_value;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, Table};
 
+pub(crate) use self::changed::{Changed, ChangedList};
+use crate::deadlines::Deadlines;
 use crate::disk::{Disk, Saved};
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
@@ -30,38 +33,7 @@ use crate::recent_replies::RecentReplies;
 use crate::slot_removal::SlotRemoval;
 use crate::slots::{Located, Slots};
 use crate::snapshot_images::SnapshotImages;
-
-/// Where to find an entry that changed: slot and hash, ten bytes without padding.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Changed {
-    slot: [u8; 2],
-    hash: [u8; 8],
-}
-
-impl Changed {
-    #[inline]
-    pub(crate) fn new(slot: u16, hash: u64) -> Self {
-        Self {
-            slot: slot.to_le_bytes(),
-            hash: hash.to_le_bytes(),
-        }
-    }
-
-    pub(crate) fn slot(self) -> u16 {
-        u16::from_le_bytes(self.slot)
-    }
-
-    pub(crate) fn hash(self) -> u64 {
-        u64::from_le_bytes(self.hash)
-    }
-}
-
-/// All that changed in an epoch, in pieces: one vector would at times copy millions of
-/// elements while readers wait, and have room for twice as many as it holds.
-pub(crate) type ChangedList = Vec<Vec<Changed>>;
-
-/// The length of a piece.
-const CHANGED_PIECE: usize = 8_192;
+use crate::summary::Summary;
 
 /// Answers to requests that may be repeated: records that users don't see.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -109,10 +81,11 @@ pub(crate) enum Checkpoint {
 pub(crate) struct Store {
     pub(crate) slots: Slots,
     pub(crate) disk: Arc<Disk>,
-    /// Deadline and key of every key that has a deadline.
-    pub(crate) deadlines: BTreeSet<(u64, Box<[u8]>)>,
+    pub(crate) deadlines: Deadlines,
     /// Whether a key that isn't in memory doesn't exist.
     pub(crate) complete: bool,
+    /// The stored key at which the warm-up continues. No record was evicted while there is one.
+    pub(crate) unloaded_from: Option<Vec<u8>>,
     /// Whether the disk's contents are obsolete: everything was cleared since, or must be
     /// rewritten. All entries are then dirty, and the store is complete.
     pub(crate) replaces_disk: bool,
@@ -135,6 +108,7 @@ pub(crate) struct Store {
     /// Old images of pending entries that were changed after the cut, by slot.
     images: BTreeMap<u16, Vec<Entry>>,
     pub(crate) checkpoint: Checkpoint,
+    pub(crate) checkpoints_ended: u64,
     /// For a snapshot that is being read.
     pub(crate) snapshot_images: Option<Box<SnapshotImages>>,
     pub(crate) slot_removal: SlotRemoval,
@@ -147,7 +121,13 @@ pub(crate) struct Store {
 
 impl Store {
     /// A store of what is on disk, of which `slots` holds all or a part.
-    pub(crate) fn new(disk: Arc<Disk>, slots: Slots, saved: &Saved, complete: bool) -> Self {
+    pub(crate) fn new(
+        disk: Arc<Disk>,
+        slots: Slots,
+        saved: &Saved,
+        summary: Summary,
+        complete: bool,
+    ) -> Self {
         let (mut resident_keys, mut resident_bytes) = (0, 0);
         for entry in slots.iter().flat_map(crate::slots::Slot::iter) {
             resident_keys += 1;
@@ -156,12 +136,13 @@ impl Store {
         Self {
             slots,
             disk,
-            deadlines: BTreeSet::new(),
+            deadlines: summary.deadlines,
             complete,
+            unloaded_from: None,
             replaces_disk: false,
             keys: saved.keys,
             data_bytes: saved.data_bytes,
-            answers: Answers::default(),
+            answers: summary.answers,
             recent_replies: RecentReplies::default(),
             resident_keys,
             resident_bytes,
@@ -170,9 +151,10 @@ impl Store {
             dirty_bytes: 0,
             images: BTreeMap::new(),
             checkpoint: Checkpoint::Idle,
+            checkpoints_ended: 0,
             snapshot_images: None,
             slot_removal: SlotRemoval::default(),
-            counts: KeyCounts::default(),
+            counts: summary.counts,
             index: KeyIndex::default(),
             lacks_index: false,
             prefetches: Prefetches::default(),
@@ -206,7 +188,7 @@ impl Store {
         assert_eq!(self.checkpoint, Checkpoint::Idle);
         self.slots.slot(slot).warm();
         let (epoch, mut touched) = (self.epoch, Vec::new());
-        self.slots.slot_mut(slot).retain(|entry| {
+        self.slots.retain(slot, |entry| {
             if !entry.is_dirty() {
                 entry.set_flags(entry.flags() | epoch);
                 self.dirty_bytes += entry.memory_bytes();
@@ -270,6 +252,7 @@ impl Store {
         assert_ne!(self.checkpoint, Checkpoint::Idle);
         assert!(self.images.is_empty());
         self.checkpoint = Checkpoint::Idle;
+        self.checkpoints_ended += 1;
         self.prefetches.invalidate();
     }
 
@@ -331,7 +314,7 @@ impl Store {
             snapshot_images.keep(slot, &self.slots);
         }
         let (mut keys, mut bytes, mut records) = (0, 0, 0);
-        self.slots.slot_mut(slot).retain(|entry| {
+        self.slots.retain(slot, |entry| {
             let stays = entry.is_dirty() || keep(crate::cursor::hash_key(entry.key()));
             if !stays {
                 keys += 1;
@@ -342,7 +325,9 @@ impl Store {
         });
         self.resident_keys -= keys;
         self.resident_bytes -= bytes;
-        self.complete &= records == 0;
+        if records > 0 {
+            (self.complete, self.unloaded_from) = (false, None);
+        }
         records
     }
 
@@ -427,23 +412,10 @@ impl Store {
         meta
     }
 
-    #[inline]
-    fn note_changed(&mut self, changed: Changed) {
-        match self.changed.last_mut() {
-            Some(piece) if piece.len() < CHANGED_PIECE => piece.push(changed),
-            _ => {
-                let mut piece = Vec::with_capacity(CHANGED_PIECE);
-                piece.push(changed);
-                self.changed.push(piece);
-            }
-        }
-    }
-
     /// Records that a user key was created or deleted.
     #[inline]
     fn record_key(&mut self, key: Located<'_>, exists: bool) {
-        self.counts.record(key.slot, exists);
-        self.counts.qualified.record(key.slot, key.bytes, exists);
+        self.counts.record(key.slot, key.bytes, exists);
         self.index.record(key.bytes, exists);
     }
 
@@ -461,10 +433,10 @@ impl Store {
 
     fn move_deadline(&mut self, key: &[u8], old_ms: u64, new_ms: u64) {
         if old_ms != 0 {
-            self.deadlines.remove(&(old_ms, Box::from(key)));
+            self.deadlines.remove(old_ms, key);
         }
         if new_ms != 0 {
-            self.deadlines.insert((new_ms, Box::from(key)));
+            self.deadlines.insert(new_ms, key);
         }
     }
 }
@@ -527,7 +499,10 @@ impl Table for Store {
 
     /// Every answer has a deadline, so none has to be looked for on disk.
     fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, EngineError> {
-        let settled = self.deadlines.iter().map(|(_, key)| &**key);
+        while self.deadlines.unread_from().is_some() {
+            self.deadlines.read_next(&self.disk)?;
+        }
+        let settled = self.deadlines.keys();
         let keys = settled.chain(self.recent_replies.iter().map(|(key, ..)| key));
         let answers = keys.filter(|key| kv_core::once::may_be_answer(key));
         Ok(answers.map(Box::from).collect())
@@ -631,8 +606,8 @@ impl Table for Store {
     fn clear(&mut self) -> Result<(), EngineError> {
         self.snapshot_images = self.last_snapshot_images();
         self.slots = Slots::default();
-        self.deadlines = BTreeSet::new();
-        self.complete = true;
+        self.deadlines = Deadlines::default();
+        (self.complete, self.unloaded_from) = (true, None);
         self.replaces_disk = true;
         (self.keys, self.data_bytes) = (0, 0);
         self.answers = Answers::default();
@@ -655,8 +630,7 @@ impl Table for Store {
     }
 
     fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
-        let (deadline, key) = self.deadlines.first()?;
-        (*deadline <= now_ms).then(|| key.clone())
+        self.deadlines.first_due(now_ms).map(|(_, key)| key.clone())
     }
 
     fn expire(
@@ -673,15 +647,13 @@ impl Table for Store {
             self.settle_answers();
         }
         for count in 0..count_max {
-            match self.deadlines.first() {
-                Some((deadline, _)) if *deadline <= now_ms => {}
-                _ => return Ok(count),
-            }
-            let (_, key) = self.deadlines.pop_first().expect("the first was just seen");
+            let Some(key) = self.first_due(now_ms) else {
+                return Ok(count);
+            };
             let key = Located::new(&key);
-            if let Some(version) = self.remove(key)? {
-                removed(key.bytes, key.slot, version);
-            }
+            let version = self.remove(key)?;
+            let version = version.ok_or_else(|| self.disk.corrupt("a deadline has no record"))?;
+            removed(key.bytes, key.slot, version);
         }
         Ok(count_max)
     }

@@ -33,6 +33,8 @@ pub(crate) struct Build {
     batch: KeyLog,
     /// Keys for which memory has a tombstone or a saved reply.
     absent: KeyLog,
+    /// A step found the store incomplete. A warm-up may complete it behind the scan.
+    needs_disk: bool,
 }
 
 #[derive(Debug)]
@@ -55,8 +57,10 @@ impl Build {
         matches!(self.phase, Phase::Disk(_))
     }
 
-    /// Reads some entries in memory. `disk` is given if some records are only there.
-    pub(crate) fn scan_memory(&mut self, slots: &Slots, disk: Option<&Disk>) {
+    /// Reads some entries in memory.
+    pub(crate) fn scan_memory(&mut self, slots: &Slots, disk: &Disk, is_complete: bool) {
+        self.needs_disk |= !is_complete;
+        let disk = self.needs_disk.then_some(disk);
         let mut seen = 0;
         while let Phase::Memory(position) = self.phase
             && seen < STEP_ENTRIES

@@ -9,6 +9,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command as Process, Stdio};
+use std::sync::Arc;
 
 use engine::{Engine, FjallEngine, MemoryEngine, Options};
 use kv_core::ListQuery;
@@ -33,7 +34,9 @@ fn workload(seed: u64) -> Workload {
 
 /// Applies for ever; prints the index that `persist` returned, and what it's about to do.
 fn child(dir: &Path, seed: u64) {
-    let engine = FjallEngine::open(dir, options()).unwrap();
+    let engine = FjallEngine::open_lazily(dir, options(), ByteSize::bytes(0)).unwrap();
+    let engine = Arc::new(engine);
+    engine.warm_up_in_background();
     let mut workload = workload(seed);
     let mut prng = Prng::from_seed(!seed);
     let mut out = std::io::stdout().lock();

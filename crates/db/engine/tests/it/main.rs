@@ -18,4 +18,5 @@ mod readers;
 mod redis;
 mod scan;
 mod snapshots;
+mod warm_up;
 mod workload;

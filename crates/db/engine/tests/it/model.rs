@@ -121,6 +121,8 @@ impl Pair {
         assert_eq!(scanned.len(), expected.len());
         assert_eq!(keys(scanned), expected);
         drop((real, model));
+        // Until the deadlines are read, only a lower bound is known. One step reads all of these.
+        self.real.warm_up_step().unwrap();
         assert_eq!(self.real.next_deadline(), self.model.next_deadline());
         assert_eq!(self.real.stats().data_bytes, self.model.stats().data_bytes);
     }
@@ -151,7 +153,7 @@ impl Pair {
         let Self { dir, options, .. } = self;
         let spare = temporary();
         self.real = FjallEngine::open(spare.path(), *options).unwrap();
-        self.real = FjallEngine::open(dir.path(), *options).unwrap();
+        self.real = FjallEngine::open_lazily(dir.path(), *options, ByteSize::bytes(0)).unwrap();
         assert!(self.real.applied() <= self.model.applied());
         for (index, payload) in &self.log {
             // Those at or before the applied index are skipped.
@@ -181,7 +183,8 @@ impl Pair {
     fn run(&mut self, steps: usize) {
         for _ in 0..steps {
             match self.prng.below(1_000) {
-                0..922 => self.apply(),
+                0..20 => drop(self.real.warm_up_step().unwrap()),
+                20..922 => self.apply(),
                 922..972 => self.compare_one(),
                 972..982 => self.checkpoint(),
                 982..987 => self.checkpoint_on_a_full_disk(),

@@ -125,7 +125,7 @@ fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Grou
     };
     make_snapshots_dir(&dir)?;
     let config = &shared.config;
-    let engine = open_engine(config, &dir.join("engine"), group, config.engine_memory)?;
+    let engine = open_engine(config, &dir.join("engine"), group)?;
     let memory = Memory::read(&dir)?;
     let mut restored = restore(wal::Recovered::default(), &*engine, &dir, voters)?;
     memory.recall(&mut restored);

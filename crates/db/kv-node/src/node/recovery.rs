@@ -29,6 +29,10 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 const DIRTY_MAX_TIMES: u64 = 8;
 const DIRTY_MAX_LEAST: ByteSize = ByteSize::mib(32);
 
+/// Records that a start reads before the node serves, in all groups together: a quarter of a second.
+/// The engines of the others warm up in the background.
+const EAGER_BYTES_MAX: ByteSize = ByteSize::mib(32);
+
 /// What a node starts from.
 pub(crate) struct Recovery {
     pub(crate) log: Box<dyn Log>,
@@ -46,7 +50,7 @@ pub(crate) struct Recovered {
     pub(crate) memory: Memory,
 }
 
-/// Opens log and engines and makes them agree. Takes as long as the engines need to load.
+/// Opens log and engines and makes them agree.
 pub(crate) fn recover(
     config: &Config,
     data: &DataDir,
@@ -71,11 +75,15 @@ pub(crate) fn recover(
     hosted.extend(others);
     let mut engines = Vec::with_capacity(hosted.len());
     let mut is_rebased = false;
-    let mut memory = config.engine_memory;
+    let mut loaded_bytes = 0;
     for (group, _) in &hosted {
         let dir = group_dir(data.path(), *group);
-        let engine = open_engine(config, &dir.join("engine"), *group, memory)?;
-        memory = ByteSize::bytes(memory.get().saturating_sub(engine.stats().resident_bytes));
+        let left = |total: ByteSize| ByteSize::bytes(total.get().saturating_sub(loaded_bytes));
+        let memory = left(config.engine_memory);
+        let eager = left(EAGER_BYTES_MAX).min(memory);
+        let engine = open_engine_lazily(config, &dir.join("engine"), *group, memory, eager)?;
+        loaded_bytes += engine.stats().resident_bytes;
+        engine.warm_up_in_background();
         let snapshots = make_snapshots_dir(&dir)?;
         if let Some(installation) = snapshot::pending_installation(&snapshots, &*engine)? {
             let base_index = groups.get(group).map_or(LogIndex::ZERO, |it| it.base.index);
@@ -177,13 +185,30 @@ fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Opens an engine with this `memory` budget, until the checkpointer assigns its share.
+/// Opens an engine and reads all its records, which finds any corruption.
 pub(crate) fn open_engine(
     config: &Config,
     dir: &Path,
     group: GroupId,
-    memory: ByteSize,
 ) -> Result<Arc<dyn Engine>, StartError> {
+    let all = ByteSize::bytes(u64::MAX);
+    Ok(open_engine_lazily(
+        config,
+        dir,
+        group,
+        config.engine_memory,
+        all,
+    )?)
+}
+
+/// Opens an engine with this `memory` budget, until the checkpointer assigns its share.
+fn open_engine_lazily(
+    config: &Config,
+    dir: &Path,
+    group: GroupId,
+    memory: ByteSize,
+    eager_bytes_max: ByteSize,
+) -> Result<Arc<FjallEngine>, StartError> {
     let dirty_max = config
         .checkpoint_dirty
         .get()
@@ -198,7 +223,7 @@ pub(crate) fn open_engine(
     };
     let mut attempts = REOPEN_ATTEMPTS;
     let opened = loop {
-        match FjallEngine::open(dir, options) {
+        match FjallEngine::open_lazily(dir, options, eager_bytes_max) {
             // The directory is ours. Who had it open a moment ago lets go of it later, without a sign.
             Err(EngineError::InUse { .. }) if attempts > 0 => {
                 attempts -= 1;

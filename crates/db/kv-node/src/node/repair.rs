@@ -143,7 +143,7 @@ pub(crate) fn put_aside(
     }
     let aside = data.join(ASIDE);
     files::make_dir(&aside).map_err(failed)?;
-    let kept = open_engine(config, &data.join("engine"), group, config.engine_memory);
+    let kept = open_engine(config, &data.join("engine"), group);
     let base = kept.map(|engine| base_of(&*engine));
     if let Err(error) = &base {
         tracing::warn!("everything comes from the others: {}", describe(error));

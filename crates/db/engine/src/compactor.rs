@@ -1,0 +1,84 @@
+//! Background compaction on shared threads, in place of the worker thread that fjall would start for
+//! every LSM. Like that worker, it runs the compaction strategy once per checkpoint.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use fjall::{AbstractTree as _, Database, Keyspace};
+use parking_lot::Mutex;
+
+use crate::paced_sync::PacedSync;
+use crate::pool::Pool;
+
+/// Two, so that one long compaction does not hold up all other groups.
+static POOL: Pool = Pool::new("engine-compact", 2);
+
+/// Compacts one LSM. Dropping it waits for the running compaction, and cancels the others.
+pub(crate) struct Compactor(Arc<Shared>);
+
+struct Shared {
+    /// Locked during a compaction. `None` once there are to be no more.
+    lsm: Mutex<Option<(Database, Keyspace)>>,
+    /// Compactions that have not ended. The pool has a task while there are any.
+    requests: AtomicUsize,
+    is_cancelled: AtomicBool,
+    has_failed: AtomicBool,
+}
+
+impl Compactor {
+    pub(crate) fn new(database: &Database, keyspace: &Keyspace) -> Self {
+        let compactor = Self(Arc::new(Shared {
+            lsm: Mutex::new(Some((database.clone(), keyspace.clone()))),
+            requests: AtomicUsize::new(0),
+            is_cancelled: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
+        }));
+        if keyspace.tree.l0_run_count() > 0 {
+            compactor.request();
+        }
+        compactor
+    }
+
+    pub(crate) fn request(&self) {
+        if self.0.requests.fetch_add(1, Ordering::AcqRel) > 0 {
+            return;
+        }
+        let shared = Arc::clone(&self.0);
+        POOL.submit(move || shared.compact() && shared.requests.fetch_sub(1, Ordering::AcqRel) > 1);
+    }
+
+    /// Whether a compaction has failed, after which no other runs.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.0.has_failed.load(Ordering::Acquire)
+    }
+}
+
+impl Drop for Compactor {
+    fn drop(&mut self) {
+        // The lock is not fair: the pool could take it again and again.
+        self.0.is_cancelled.store(true, Ordering::Release);
+        drop(self.0.lsm.lock().take());
+    }
+}
+
+impl Shared {
+    /// Returns whether more compactions may follow.
+    fn compact(&self) -> bool {
+        if self.is_cancelled.load(Ordering::Acquire) {
+            return false;
+        }
+        let lsm = self.lsm.lock();
+        let Some((database, keyspace)) = &*lsm else {
+            return false;
+        };
+        let strategy = Arc::clone(&keyspace.config.compaction_strategy);
+        let watermark = database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+        let compact = || keyspace.tree.compact(strategy, watermark);
+        let Err(error) = PacedSync::new(keyspace.path()).during(compact) else {
+            return true;
+        };
+        tracing::warn!(path = %keyspace.path().display(), %error, "a compaction failed");
+        self.has_failed.store(true, Ordering::Release);
+        false
+    }
+}

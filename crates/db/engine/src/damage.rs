@@ -1,0 +1,56 @@
+//! Remembers corruption across a restart.
+//!
+//! A node repairs itself when its start finds corruption, but a lazy open reads no records. So the
+//! read that finds it leaves a marker file, which makes the next open read everything.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
+
+const MARKER: &str = "VERIFY";
+
+/// The state of one generation.
+#[derive(Debug)]
+pub(crate) struct Damage {
+    is_found: AtomicBool,
+    marker: PathBuf,
+}
+
+impl Damage {
+    pub(crate) fn new(engine_dir: &Path) -> Self {
+        Self {
+            is_found: AtomicBool::new(false),
+            marker: engine_dir.join(MARKER),
+        }
+    }
+
+    /// Records that a read found corruption.
+    pub(crate) fn report(&self) {
+        if self.is_found() {
+            return;
+        }
+        // Before the flag, which may restart the process. Not synced: a read would find it again.
+        if let Err(error) = fs::write(&self.marker, "") {
+            tracing::warn!(path = %self.marker.display(), %error, "cannot record corruption");
+        }
+        self.is_found.store(true, Ordering::Release);
+    }
+
+    /// Whether corruption was found since the open.
+    pub(crate) fn is_found(&self) -> bool {
+        self.is_found.load(Ordering::Acquire)
+    }
+
+    /// Whether corruption was found since [`Self::clear`], by any process.
+    pub(crate) fn is_suspected(&self) -> bool {
+        self.marker.exists()
+    }
+
+    /// Records that everything was read without an error.
+    pub(crate) fn clear(&self) -> io::Result<()> {
+        match fs::remove_file(&self.marker) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+}

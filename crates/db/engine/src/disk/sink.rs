@@ -1,0 +1,119 @@
+//! Atomic changes of a generation.
+
+use std::sync::atomic::Ordering;
+
+use kv_core::layout::{KIND_DEADLINE, KIND_STATE, KIND_SUMMARY};
+
+use super::{Disk, Saved};
+use crate::error::EngineError;
+use crate::paced_sync::PacedSync;
+
+/// Puts a stored value under a stored key, or a tombstone.
+type PutStored<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> fjall::Result<()> + 'a;
+
+/// Takes the records of a change, in ascending order of their keys.
+pub(crate) struct Sink<'a> {
+    disk: &'a Disk,
+    key: Vec<u8>,
+    write: &'a mut PutStored<'a>,
+    paced_sync: PacedSync,
+    /// There is no time to leave the disk to others.
+    pub(crate) hurries: bool,
+}
+
+impl Sink<'_> {
+    /// Writes a record, or removes it if there is no value.
+    pub(crate) fn put(
+        &mut self,
+        slot: u16,
+        key: &[u8],
+        stored: Option<&[u8]>,
+    ) -> Result<(), EngineError> {
+        self.put_stored(&[&self.disk.slot_prefix(slot), key], stored)
+    }
+
+    /// Adds an entry to the deadline index or deletes it, after all records.
+    pub(crate) fn put_deadline(
+        &mut self,
+        deadline_ms: u64,
+        key: &[u8],
+        exists: bool,
+    ) -> Result<(), EngineError> {
+        let parts = [
+            &self.disk.own_key(KIND_DEADLINE)[..],
+            &deadline_ms.to_be_bytes(),
+            key,
+        ];
+        self.put_stored(&parts, exists.then_some(&[]))
+    }
+
+    /// Comes last.
+    pub(crate) fn put_summary(&mut self, summary: &[u8]) -> Result<(), EngineError> {
+        self.put_stored(&[&self.disk.own_key(KIND_SUMMARY)], Some(summary))
+    }
+
+    #[inline]
+    fn put_stored(&mut self, key: &[&[u8]], stored: Option<&[u8]>) -> Result<(), EngineError> {
+        self.key.clear();
+        key.iter().for_each(|part| self.key.extend_from_slice(part));
+        let bytes = self.key.len() + stored.map_or(0, <[u8]>::len);
+        self.disk.spend(bytes)?;
+        (self.write)(&self.key, stored).map_err(self.disk.failed("write a checkpoint"))?;
+        self.paced_sync.wrote(bytes, self.hurries);
+        Ok(())
+    }
+}
+
+impl Disk {
+    /// Takes from the budget.
+    fn spend(&self, bytes: usize) -> Result<(), EngineError> {
+        let left = self.budget.load(Ordering::Relaxed);
+        if left == u64::MAX {
+            return Ok(());
+        }
+        match left.checked_sub(bytes as u64) {
+            Some(left) => {
+                self.budget.store(left, Ordering::Relaxed);
+                Ok(())
+            }
+            None => Err(EngineError::DiskFull {
+                action: "write a checkpoint",
+                path: self.path.clone(),
+            }),
+        }
+    }
+
+    /// Changes records atomically and durably: `fill` puts them, and says what the
+    /// state is with them; if it says `None`, nothing is changed.
+    pub(crate) fn change(
+        &self,
+        fill: impl FnOnce(&mut Sink<'_>) -> Result<Option<Saved>, EngineError>,
+    ) -> Result<Option<Saved>, EngineError> {
+        let ingestion = self.keyspace()?.start_ingestion();
+        let mut ingestion = ingestion.map_err(self.failed("begin a checkpoint"))?;
+        let mut write = |key: &[u8], stored: Option<&[u8]>| match stored {
+            Some(stored) => ingestion.write(key, stored),
+            None => ingestion.write_tombstone(key),
+        };
+        let mut sink = Sink {
+            disk: self,
+            key: Vec::new(),
+            write: &mut write,
+            paced_sync: PacedSync::new(self.keyspace()?.path()),
+            hurries: false,
+        };
+        let Some(saved) = fill(&mut sink)? else {
+            return Ok(None);
+        };
+        let state = ingestion.write(self.own_key(KIND_STATE).as_slice(), saved.encode().as_ref());
+        state.map_err(self.failed("write a checkpoint"))?;
+        ingestion
+            .finish()
+            .map_err(self.failed("finish a checkpoint"))?;
+        // Now and then the LSM merges several checkpoints.
+        if let Some(compactor) = &self.compactor {
+            compactor.request();
+        }
+        Ok(Some(saved))
+    }
+}

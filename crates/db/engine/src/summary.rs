@@ -1,0 +1,74 @@
+//! The counts that a checkpoint stores so that an open need not read the records.
+//!
+//! ```text
+//! version u8 | applied index | saved replies | their bytes | pages | deadlines | the earliest | key counts
+//! ```
+//!
+//! Numbers are LEB128. Releases without summaries leave the last one behind when they write a
+//! checkpoint, so it counts only if its applied index is that of the group's state.
+
+use kv_core::layout::{put_varint, split_varint};
+use stdx::LogIndex;
+
+use crate::deadlines::Deadlines;
+use crate::disk::{Disk, Saved};
+use crate::error::EngineError;
+use crate::key_counts::KeyCounts;
+use crate::store::{Answers, Store};
+
+const VERSION: u8 = 1;
+
+/// Everything that a store knows of records that are not in memory.
+#[derive(Debug, Default)]
+pub(crate) struct Summary {
+    pub(crate) answers: Answers,
+    pub(crate) deadlines: Deadlines,
+    pub(crate) counts: KeyCounts,
+}
+
+impl Summary {
+    pub(crate) fn encode(store: &Store, applied: LogIndex) -> Vec<u8> {
+        let mut bytes = vec![VERSION];
+        for number in [
+            applied.get(),
+            store.answers.count,
+            store.answers.bytes,
+            store.answers.pages,
+            store.deadlines.count(),
+            store.deadlines.earliest_ms().unwrap_or(0),
+        ] {
+            put_varint(&mut bytes, number);
+        }
+        store.counts.encode(&mut bytes);
+        bytes
+    }
+
+    /// The summary of the last checkpoint, if it has one of a known version.
+    pub(crate) fn read(disk: &Disk, saved: &Saved) -> Result<Option<Self>, EngineError> {
+        let stored = disk.summary()?;
+        let Some([VERSION, bytes @ ..]) = stored.as_deref() else {
+            return Ok(None);
+        };
+        let (applied, summary) = Self::decode(bytes).ok_or_else(|| disk.corrupt("the summary"))?;
+        Ok((applied == saved.applied).then_some(summary))
+    }
+
+    fn decode(mut bytes: &[u8]) -> Option<(LogIndex, Self)> {
+        let mut number = || {
+            let number;
+            (number, bytes) = split_varint(bytes)?;
+            Some(number)
+        };
+        let applied = LogIndex::new(number()?);
+        let summary = Self {
+            answers: Answers {
+                count: number()?,
+                bytes: number()?,
+                pages: number()?,
+            },
+            deadlines: Deadlines::unread(number()?, number()?),
+            counts: KeyCounts::decode(&mut number)?,
+        };
+        bytes.is_empty().then_some((applied, summary))
+    }
+}
