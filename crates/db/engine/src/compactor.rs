@@ -16,9 +16,13 @@ static POOL: Pool = Pool::new("engine-compact", 2);
 /// Compacts one LSM. Dropping it waits for the running compaction, and cancels the others.
 pub(crate) struct Compactor(Arc<Shared>);
 
+/// Runs the strategy once, and returns whether that succeeded. Behind a trait object, because
+/// proving that fjall's types are `Send` takes deeply nested futures to the recursion limit.
+type Compact = Box<dyn Fn() -> bool + Send>;
+
 struct Shared {
     /// Locked during a compaction. `None` once there are to be no more.
-    lsm: Mutex<Option<(Database, Keyspace)>>,
+    compact: Mutex<Option<Compact>>,
     /// Compactions that have not ended. The pool has a task while there are any.
     requests: AtomicUsize,
     is_cancelled: AtomicBool,
@@ -27,8 +31,9 @@ struct Shared {
 
 impl Compactor {
     pub(crate) fn new(database: &Database, keyspace: &Keyspace) -> Self {
+        let lsm = (database.clone(), keyspace.clone());
         let compactor = Self(Arc::new(Shared {
-            lsm: Mutex::new(Some((database.clone(), keyspace.clone()))),
+            compact: Mutex::new(Some(Box::new(move || compact(&lsm.0, &lsm.1)))),
             requests: AtomicUsize::new(0),
             is_cancelled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
@@ -57,7 +62,7 @@ impl Drop for Compactor {
     fn drop(&mut self) {
         // The lock is not fair: the pool could take it again and again.
         self.0.is_cancelled.store(true, Ordering::Release);
-        drop(self.0.lsm.lock().take());
+        drop(self.0.compact.lock().take());
     }
 }
 
@@ -67,18 +72,23 @@ impl Shared {
         if self.is_cancelled.load(Ordering::Acquire) {
             return false;
         }
-        let lsm = self.lsm.lock();
-        let Some((database, keyspace)) = &*lsm else {
+        let compact = self.compact.lock();
+        let Some(compact) = &*compact else {
             return false;
         };
-        let strategy = Arc::clone(&keyspace.config.compaction_strategy);
-        let watermark = database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-        let compact = || keyspace.tree.compact(strategy, watermark);
-        let Err(error) = PacedSync::new(keyspace.path()).during(compact) else {
-            return true;
-        };
-        tracing::warn!(path = %keyspace.path().display(), %error, "a compaction failed");
-        self.has_failed.store(true, Ordering::Release);
-        false
+        let has_succeeded = compact();
+        self.has_failed.store(!has_succeeded, Ordering::Release);
+        has_succeeded
     }
+}
+
+fn compact(database: &Database, keyspace: &Keyspace) -> bool {
+    let strategy = Arc::clone(&keyspace.config.compaction_strategy);
+    let watermark = database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+    let done =
+        PacedSync::new(keyspace.path()).during(|| keyspace.tree.compact(strategy, watermark));
+    if let Err(error) = &done {
+        tracing::warn!(path = %keyspace.path().display(), %error, "a compaction failed");
+    }
+    done.is_ok()
 }

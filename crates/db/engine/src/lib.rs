@@ -98,4 +98,5 @@ pub use rendezvous::Waiting;
 pub use snapshot::{SnapshotReader, SnapshotSource};
 pub use union::Union;
 pub use view::{ReadView, cursor_of_slot, slot_of_cursor};
+pub use warm_up::is_warming_up;
 pub use yielder::Yielder;

@@ -50,6 +50,10 @@ impl Pool {
         }
     }
 
+    pub(crate) fn is_busy(&self) -> bool {
+        self.queue.lock().threads > 0
+    }
+
     fn work(&self) {
         while let Some(mut task) = self.next() {
             // A panic has been reported, and must not stop the tasks of other engines.

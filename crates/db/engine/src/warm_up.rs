@@ -34,6 +34,12 @@ struct Records {
     next: Option<Vec<u8>>,
 }
 
+/// Whether any engine of this process is warming up in the background.
+#[must_use]
+pub fn is_warming_up() -> bool {
+    POOL.is_busy()
+}
+
 impl FjallEngine {
     /// Runs [`Self::warm_up_step`] on a shared thread until it is done or the engine is dropped.
     pub fn warm_up_in_background(self: &Arc<Self>) {

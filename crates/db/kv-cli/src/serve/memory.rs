@@ -20,7 +20,7 @@ const BURST_BYTES_MIN: u64 = 64 << 10;
 /// A burst ends after this many intervals with fewer.
 const BURST_END: u32 = 20;
 
-/// Detects the beginning and the end of bursts.
+/// Detects the beginning and the end of bursts. A warm-up counts as one.
 struct Bursts {
     applied_bytes: u64,
     quiet_intervals: u32,
@@ -50,7 +50,7 @@ pub(super) async fn manage(applied_bytes: impl Fn() -> u64) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if let Some(is_burst) = bursts.observe(applied_bytes()) {
+        if let Some(is_burst) = bursts.observe(applied_bytes(), engine::is_warming_up()) {
             allocator::allow_huge_pages(is_burst);
         }
         allocator::release_free_memory();
@@ -64,10 +64,11 @@ impl Bursts {
     };
 
     /// Ends an interval. Returns `Some(true)` if a burst begins, and `Some(false)` if one ends.
-    const fn observe(&mut self, applied_bytes: u64) -> Option<bool> {
+    const fn observe(&mut self, applied_bytes: u64, is_loading: bool) -> Option<bool> {
         let was_burst = self.quiet_intervals < BURST_END;
         self.quiet_intervals = match applied_bytes.saturating_sub(self.applied_bytes) {
             BURST_BYTES_MIN.. => 0,
+            _ if is_loading => 0,
             _ => self.quiet_intervals.saturating_add(1),
         };
         self.applied_bytes = applied_bytes;
@@ -92,9 +93,9 @@ mod tests {
                 true => BURST_BYTES_MIN,
                 false => 100,
             };
-            Some((nth, bursts.observe(total)?))
+            Some((nth, bursts.observe(total, nth == 80)?))
         });
-        let expected = [(5, true), (5 + 2 * BURST_END, false)];
+        let expected = [(5, true), (5 + 2 * BURST_END, false), (80, true)];
         assert_eq!(changes.collect::<Vec<_>>(), expected);
     }
 }
