@@ -21,7 +21,7 @@ pub(crate) mod once;
 mod read;
 mod reply;
 mod restore;
-mod shards;
+pub(crate) mod shards;
 pub(crate) mod transaction;
 
 pub use self::restore::check_records;

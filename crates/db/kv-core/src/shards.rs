@@ -25,14 +25,29 @@
 //! locks the part's keys; other commands on them get [`crate::ReplyError::Held`]. One slot records
 //! the decision (`Decide`), exactly once. `Finish` then commits or aborts the part.
 //!
+//! In a *parallel commit*, the slot of every part has such a write-once record, and `Commit` writes
+//! it and runs the part in one step. The transaction is committed if any record says so, and
+//! aborted once all of them say that. Its id lists the slots: see [`parallel_id`].
+//!
 //! **Write barrier.** A backup needs an instant at which no group writes. Each group first stops
 //! admitting transactions until it has none (`Settle`), then stops writing (`Stand`) until
 //! `Resume`. If every group reports that its barrier lasted until then, the barriers overlapped.
 
+use crate::limits::PART_NAME_BYTES_MAX;
 use crate::once::RequestName;
-use crate::slot::hash_slot;
+use crate::reply::Reply;
+use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::transaction::Transaction;
+
+/// The random bytes with which a transaction's id begins.
+const UNIQUE_BYTES: usize = 16;
+
+/// Follows them in the id of a parallel commit.
+const PARALLEL: u8 = 0xff;
+
+/// The most parts of a parallel commit: its id has two bytes for each.
+pub const PARALLEL_PARTS_MAX: usize = (PART_NAME_BYTES_MAX - UNIQUE_BYTES - 1) / 2;
 
 /// A step of a slot migration.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -183,6 +198,32 @@ pub enum PartStep<'a> {
         /// The part.
         part: Box<Transaction<'a>>,
     },
+    /// `Decide` in the part's own slot and, unless an abort is recorded there, `Finish`. Reply: as
+    /// of `Finish`; `Nil` also if the part stays prepared.
+    Commit {
+        /// The slot of the part's first key.
+        slot: u16,
+        /// The branch to run.
+        decision: Decision,
+        /// For how long the reply is saved, in milliseconds.
+        keep_ms: u64,
+    },
+    /// Attaches an idempotent request to the prepared part that locks its first key. Whichever step
+    /// commits the part also saves the request's reply, where [`crate::Once`] looks for it. Reply:
+    /// `Ok`; `Value` with the reply that the request already has; `Nil` if no part is prepared.
+    Intend {
+        /// The request.
+        name: RequestName<'a>,
+        /// As the `answer` of `Claim`, for [`Decision::Then`] and [`Decision::Otherwise`].
+        answers: [&'a [u8]; 2],
+    },
+}
+
+/// The id of a parallel commit whose parts have these slots, [`PARALLEL_PARTS_MAX`] at most.
+#[must_use]
+pub fn parallel_id(unique: [u8; UNIQUE_BYTES], slots: &[u16]) -> Vec<u8> {
+    let slots = slots.iter().flat_map(|slot| slot.to_le_bytes());
+    unique.into_iter().chain([PARALLEL]).chain(slots).collect()
 }
 
 /// The slot in which a part's reply is saved, given the slots that it locks.
@@ -215,6 +256,15 @@ impl Decision {
             _ => None,
         }
     }
+
+    /// The decision in a reply to [`PartStep::Decide`].
+    #[must_use]
+    pub fn of_reply(reply: &Reply) -> Option<Self> {
+        let Reply::Integer(number) = reply else {
+            return None;
+        };
+        Self::from_u8(u8::try_from(*number).ok()?)
+    }
 }
 
 /// A cross-shard transaction that a group has prepared.
@@ -228,6 +278,19 @@ pub struct HeldPart {
     pub slot: u16,
     /// Since when, by the count of the replicated time.
     pub since_ms: u64,
+}
+
+impl HeldPart {
+    /// The slots that have a decision record of the transaction.
+    #[must_use]
+    pub fn deciders(&self) -> Vec<u16> {
+        let Some([PARALLEL, slots @ ..]) = self.id.get(UNIQUE_BYTES..) else {
+            return vec![self.decider];
+        };
+        let slots = slots.as_chunks().0.iter();
+        let slots = slots.map(|slot| u16::from_le_bytes(*slot) % SLOT_COUNT);
+        slots.collect()
+    }
 }
 
 /// A slot migration that is in flight at a group.

@@ -237,6 +237,8 @@ pub(crate) fn describe_part(part: &Part<'_>) -> String {
             format!("is decided: {decision:?}")
         }
         PartStep::Finish { decision, .. } => format!("ends: {decision:?}"),
+        PartStep::Commit { decision, .. } => format!("is decided and ends: {decision:?}"),
+        PartStep::Intend { .. } => "is idempotent".to_owned(),
         PartStep::Forget { .. } => "has ended everywhere".to_owned(),
         PartStep::Settle { .. } => "keeps others from beginning".to_owned(),
         PartStep::Stand { .. } => "stands still".to_owned(),

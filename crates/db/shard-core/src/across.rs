@@ -1,13 +1,13 @@
 //! Cross-shard commands: atomic and isolated, by two-phase commit.
 //!
-//! The coordinator prepares the groups in the order of their numbers, which rules out deadlock.
-//! The slot of the first key then records the decision, and all groups commit or abort
-//! concurrently. A group that has held locks for too long asks that slot itself ([`end_part`]), so
-//! the coordinator may fail at any point.
+//! The coordinator prepares all groups concurrently ([`locks`]), and then commits in all of them
+//! concurrently ([`attempt`]): two rounds, whatever the number of groups. Each commit also writes a
+//! decision record. A group that has held locks for too long asks for those records itself
+//! ([`end_part`]), so the coordinator may fail at any point.
 //!
-//! An idempotent request saves its reply in the deciding slot, as it does when its keys are in one
-//! group. The step that records the decision also checks and writes that reply, so the request
-//! runs once however its keys move between attempts.
+//! An idempotent request saves its reply in the slot of its first key, as it does when its keys are
+//! in one group. That reply is checked and written while the key is locked, so the request runs
+//! once however its keys move between attempts.
 //!
 //! A transaction that meets reserved keys releases its locks and queues for reservations of its
 //! own: see [`reservations`].
@@ -33,12 +33,13 @@ use kv_core::{
 };
 use stdx::GroupId;
 
-use self::attempt::Attempt;
-use self::locks::Abort;
+use self::attempt::{Attempt, Restart};
+use self::locks::{Abort, Policy};
 pub use self::reservations::{release_keys, reserve_keys};
 use self::rewrite::{Rewrite, expiry_of, holds_collection, needs_rewrite};
 pub use self::shares::merge;
 use crate::configuration::HOME;
+use crate::join::join_all;
 use crate::known::Known;
 
 /// Nothing ran, and another attempt may succeed.
@@ -55,6 +56,9 @@ const RESERVATION: Duration = Duration::from_secs(1);
 
 /// How long a group saves the reply of its part, for the coordinator to collect.
 const KEPT_MS: u64 = 60_000;
+
+/// The most backoffs for a lock in a transaction that several clients share.
+const SHARED_WAITS_MAX: usize = 4;
 
 /// The environment of a two-phase commit's coordinator: a node, or a simulated one.
 pub trait Coordinator: Sync {
@@ -79,6 +83,11 @@ pub trait Coordinator: Sync {
     /// Calls [`ask_slot`] without waiting for it.
     fn tell(&self, slot: u16, commands: Batch);
 
+    /// The same for one command that no client waits for, so that many can share an entry.
+    fn tell_later(&self, slot: u16, command: Batch) {
+        self.tell(slot, command);
+    }
+
     /// Starts a retry loop.
     fn patience(&self) -> Self::Patience;
 
@@ -97,6 +106,11 @@ pub trait Coordinator: Sync {
     fn supports_slot_locks(&self) -> bool {
         false
     }
+
+    /// Whether every node supports [`PartStep::Commit`] and [`PartStep::Intend`].
+    fn supports_parallel_commit(&self) -> bool {
+        false
+    }
 }
 
 /// A command as a transaction.
@@ -106,6 +120,8 @@ struct Request<'a> {
     fence: Option<Fence<'a>>,
     transaction: Transaction<'a>,
     shape: Shape<'a>,
+    /// It has the writes of several clients, so a key that stays locked must not delay it.
+    is_shared: bool,
 }
 
 impl Request<'_> {
@@ -230,8 +246,24 @@ pub async fn run_across<C: Coordinator>(
         fence,
         transaction,
         shape,
+        is_shared: false,
     };
     commit(coordinator, &request, attempt).await
+}
+
+/// Makes one brief attempt to run the writes of several clients as one transaction.
+pub(crate) async fn run_shared<C: Coordinator>(
+    coordinator: &C,
+    writes: Vec<Command<'_>>,
+) -> Result<Reply, C::Error> {
+    let request = Request {
+        name: None,
+        fence: None,
+        transaction: only_if(Vec::new(), writes),
+        shape: Shape::Same,
+        is_shared: true,
+    };
+    commit(coordinator, &request, 0).await
 }
 
 /// The transaction of an optimistic executor, and the reply that it computed.
@@ -257,24 +289,38 @@ async fn commit<C: Coordinator>(
     }
     let scope = shares::scope_of(transaction);
     let mut reserved = reservations::held_for(transaction);
+    let mut may_be_parallel = coordinator.supports_parallel_commit();
+    let mut policy = Policy {
+        stops_at_mismatch: request.is_optimistic(),
+        waits_max: request.is_shared.then_some(SHARED_WAITS_MAX),
+        ..Policy::default()
+    };
+    // Each kind of restart happens once at most.
     let outcome = loop {
         let Some(placement) = shares::locate(coordinator, transaction, scope.as_ref(), attempt)
         else {
             break Ok(RETRY);
         };
-        let Some(next) = Attempt::new(coordinator, request, coordinator.unique(), placement) else {
+        let unique = coordinator.unique();
+        let Some(next) = Attempt::new(coordinator, request, unique, placement, may_be_parallel)
+        else {
             break Ok(UNSUPPORTED);
         };
-        if let Some(outcome) = next.run(!reserved.is_empty()).await {
-            break outcome;
-        }
-        if !reserved.is_empty() {
-            break Ok(RETRY);
-        }
-        reserved = reservations::needed_by(transaction);
-        let reserving = reserve_keys(coordinator, &reserved, RESERVATION);
-        if reserved.is_empty() || reserving.await.is_err() {
-            break Ok(RETRY);
+        policy.has_priority = !reserved.is_empty();
+        match next.run(policy).await {
+            Ok(outcome) => break outcome,
+            Err(Restart::InOrder) => policy.is_ordered = true,
+            Err(Restart::WithOneDecider) => may_be_parallel = false,
+            Err(Restart::WithReservations) if policy.has_priority || request.is_shared => {
+                break Ok(RETRY);
+            }
+            Err(Restart::WithReservations) => {
+                reserved = reservations::needed_by(transaction);
+                let reserving = reserve_keys(coordinator, &reserved, RESERVATION);
+                if reserved.is_empty() || reserving.await.is_err() {
+                    break Ok(RETRY);
+                }
+            }
         }
     };
     release_keys(coordinator, &reserved).await;
@@ -331,12 +377,8 @@ pub async fn end_part<C: Coordinator>(
     group: GroupId,
     part: &HeldPart,
 ) -> Result<(), C::Error> {
-    let step = PartStep::Decide {
-        slot: part.decider,
-        decision: Decision::Forget,
-    };
-    let decided = ask_slot(coordinator, part.decider, &batch_of(&part.id, step)).await;
-    let decision = decided.as_ref().and_then(decision_of).ok_or(C::UNKNOWN)?;
+    let decision = resolve(coordinator, &part.id, &part.deciders()).await;
+    let decision = decision.ok_or(C::UNKNOWN)?;
     let step = PartStep::Finish {
         slot: part.slot,
         decision,
@@ -344,6 +386,20 @@ pub async fn end_part<C: Coordinator>(
     };
     coordinator.ask(group, batch_of(&part.id, step)).await?;
     Ok(())
+}
+
+/// Records an abort in each of a transaction's decision records that is still empty. Returns the
+/// outcome: a commit if any record has one, an abort if all do, and `None` if that is unknown.
+async fn resolve<C: Coordinator>(coordinator: &C, id: &[u8], slots: &[u16]) -> Option<Decision> {
+    let asked = slots.iter().map(|&slot| async move {
+        let decision = Decision::Forget;
+        let batch = batch_of(id, PartStep::Decide { slot, decision });
+        Decision::of_reply(&ask_slot(coordinator, slot, &batch).await?)
+    });
+    let records = join_all(asked.collect()).await;
+    let commit = records.iter().flatten().find(|it| **it != Decision::Forget);
+    let abort = (!records.contains(&None)).then_some(Decision::Forget);
+    commit.copied().or(abort)
 }
 
 /// Runs idempotent commands in the group that serves a slot. Returns the reply to the last one, or
@@ -436,11 +492,4 @@ fn batch_of(id: &[u8], step: PartStep<'_>) -> Batch {
     let mut batch = Batch::new();
     batch.push(&Command::Part(Box::new(Part { id, step })));
     batch
-}
-
-fn decision_of(reply: &Reply) -> Option<Decision> {
-    let Reply::Integer(number) = reply else {
-        return None;
-    };
-    Decision::from_u8(u8::try_from(*number).ok()?)
 }

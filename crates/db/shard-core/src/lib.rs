@@ -47,5 +47,5 @@ pub use load::Loads;
 pub use migration::{DROPPED_MAX, Hands, Outcome, hand_over};
 pub use places::Homes;
 pub use progress::{Journey, Progress};
-pub use router::{Order, Router, anchor, route, safe_to_retry};
+pub use router::{Order, Router, anchor, route, route_shared, safe_to_retry, shareable_groups};
 pub use sizing::{Sizing, Trend};

@@ -9,6 +9,7 @@
 //! was not executed.
 
 mod plan;
+mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use stdx::GroupId;
 
 pub use self::plan::safe_to_retry;
 use self::plan::{Route, Step, place, plan};
+pub use self::shared::{route_shared, shareable_groups};
 use crate::across::{Coordinator, is_moving, run_across};
 use crate::join::join_all;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kv_core::shards::{Decision, HeldPart, Part, PartStep};
 use kv_core::{Batch, Command};
-use shard_core::{HELD_MAX, end_part};
+use shard_core::{HELD_MAX, ask_slot, end_part};
 use sim::replay::Topic;
 
 use crate::coordinator::Router;
@@ -37,11 +37,19 @@ pub(crate) async fn end_abandoned(world: Shared, server: Server) {
 
 /// Aborts a prepared part, whatever was decided. Only planted bugs do this.
 pub(crate) fn abort(part: &HeldPart) -> Batch {
+    finish(part, Decision::Forget)
+}
+
+fn finish(part: &HeldPart, decision: Decision) -> Batch {
     let step = PartStep::Finish {
         slot: part.slot,
-        decision: Decision::Forget,
-        keep_ms: 0,
+        decision,
+        keep_ms: 60_000,
     };
+    step_of(part, step)
+}
+
+fn step_of(part: &HeldPart, step: PartStep<'_>) -> Batch {
     let mut batch = Batch::new();
     batch.push(&Command::Part(Box::new(Part { id: &part.id, step })));
     batch
@@ -58,6 +66,18 @@ async fn end(world: Shared, server: Server, router: Router, part: HeldPart) {
                 format!("times out on {name}, and aborts it without asking for the decision")
             });
             request(&world, server, server.group, &abort(&part)).await;
+        }
+        Some(Planted::OneRecordAsked) => {
+            let (slot, decision) = (part.decider, Decision::Forget);
+            let recorded = ask_slot(
+                &router,
+                slot,
+                &step_of(&part, PartStep::Decide { slot, decision }),
+            )
+            .await;
+            if let Some(decision) = recorded.as_ref().and_then(Decision::of_reply) {
+                request(&world, server, server.group, &finish(&part, decision)).await;
+            }
         }
         _ => drop(end_part(&router, server.group, &part).await),
     }

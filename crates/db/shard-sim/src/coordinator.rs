@@ -1,10 +1,11 @@
 //! A server that routes commands with [`shard_core::route`], as a node does.
 
+use core::sync::atomic::{AtomicU32, Ordering};
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kv_core::shards::PartStep;
+use kv_core::shards::{Part, PartStep};
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use shard_core::{Coordinator, Known, Order, ask_slot, is_moving, merge, route};
 use stdx::{GroupId, Instant};
@@ -21,6 +22,8 @@ pub(crate) struct Router {
     world: Shared,
     server: Server,
     starts: u32,
+    /// The longest chain of commits that it has waited for, one after another.
+    commits: Arc<AtomicU32>,
 }
 
 impl Router {
@@ -30,7 +33,12 @@ impl Router {
             world: Arc::clone(world),
             server,
             starts,
+            commits: Arc::default(),
         }
+    }
+
+    pub(crate) fn sequential_commits(&self) -> u32 {
+        self.commits.load(Ordering::Relaxed)
     }
 
     pub(crate) fn anywhere(world: &Shared) -> Self {
@@ -63,7 +71,9 @@ impl Router {
     /// Requests that a coordinator sends to several groups at once do not arrive at once.
     fn delay(&self, commands: &Batch) -> Duration {
         let is_concurrent = commands.each().any(|(command, _)| match command {
-            Command::Part(part) => matches!(part.step, PartStep::Finish { .. }),
+            Command::Part(part) => {
+                matches!(part.step, PartStep::Finish { .. } | PartStep::Commit { .. })
+            }
             other => matches!(other, Command::Read(_)),
         });
         let mut world = lock(&self.world);
@@ -73,6 +83,28 @@ impl Router {
         } else {
             Duration::ZERO
         }
+    }
+
+    /// The commands as a planted bug sends them.
+    fn distort(&self, commands: Batch) -> Batch {
+        if self.is_planted(Planted::CommitUnrecorded)
+            && let Some((Command::Part(part), _)) = commands.each().next()
+            && let PartStep::Commit {
+                slot,
+                decision,
+                keep_ms,
+            } = part.step
+        {
+            let step = PartStep::Finish {
+                slot,
+                decision,
+                keep_ms,
+            };
+            let mut batch = Batch::new();
+            batch.push(&Command::Part(Box::new(Part { id: part.id, step })));
+            return batch;
+        }
+        commands
     }
 
     fn is_planted(&self, planted: Planted) -> bool {
@@ -106,18 +138,24 @@ impl Coordinator for Router {
         {
             return Ok(vec![Reply::Ok]);
         }
+        let (commands, before) = (self.distort(commands), self.sequential_commits());
         rest(&self.world, self.delay(&commands)).await;
         let replies = if commands.is_read_only() {
             queue(&self.world, group).await;
             lock(&self.world).read(self.server, group, &commands)
         } else {
-            request(&self.world, self.server, group, &commands).await
+            let replies = request(&self.world, self.server, group, &commands).await;
+            self.commits.fetch_max(before + 1, Ordering::Relaxed);
+            replies
         };
         replies.filter(|_| self.is_alive()).ok_or(Lost)
     }
 
     fn tell(&self, slot: u16, commands: Batch) {
-        let router = self.clone();
+        let router = Self {
+            commits: Arc::default(),
+            ..self.clone()
+        };
         lock(&self.world).background.push(Box::pin(async move {
             // Nothing depends on it.
             let _is_heard = ask_slot(&router, slot, &commands).await;
@@ -144,6 +182,11 @@ impl Coordinator for Router {
 
     fn supports_slot_locks(&self) -> bool {
         true
+    }
+
+    /// Nodes learn of a feature level at different times, so both kinds of commit meet.
+    fn supports_parallel_commit(&self) -> bool {
+        self.server.replica != 0 || lock(&self.world).settings.network == Network::Reliable
     }
 }
 

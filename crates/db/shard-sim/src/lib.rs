@@ -14,6 +14,7 @@
 //! | [`run`] | count with idempotency keys, so each reply shows a lost or doubled write |
 //! | [`run_bank`] | move money between groups, and audit the total |
 //! | [`run_pipelines`] | send pipelines, and compare the replies with a sequential model |
+//! | [`run_multi_puts`] | share transactions for their `MSET`s, which must be atomic and keep their promise |
 //! | [`run_keyspace`] | clear, count and list the keyspace while keys are renamed |
 //! | [`run_model`] | send every data command in every way, and check each reply and each error |
 //! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |
@@ -30,6 +31,7 @@ mod group;
 mod keyspace;
 mod leader;
 mod model;
+mod multi_puts;
 mod narration;
 mod pipelines;
 mod queues;
@@ -95,6 +97,10 @@ pub enum Planted {
     ReadUnvalidated,
     /// A migration discards the source's prepared parts instead of waiting for their decisions.
     LocksDiscarded,
+    /// An abandoned part of a parallel commit asks only the first key's slot for the decision.
+    OneRecordAsked,
+    /// A parallel commit neither checks nor writes its decision records.
+    CommitUnrecorded,
 }
 
 /// The counters of a run.
@@ -212,6 +218,20 @@ pub fn run_pipelines(seed: u64, planted: Option<Planted>) -> Result<Summary, Str
     let mut story = without_counters(seed, planted);
     for client in 0..3 {
         story.add_client(|world| pipelines::pipeline(world, client));
+    }
+    story.run(TRANSACTION_FAULT_DURATION)?;
+    story.end()
+}
+
+/// The same with clients whose `MSET`s share transactions.
+///
+/// # Errors
+///
+/// The first `MSET` whose keys contradict its reply or each other, or another violated invariant.
+pub fn run_multi_puts(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
+    let mut story = without_counters(seed, planted);
+    for client in 0..3 {
+        story.add_client(|world| multi_puts::write(world, client));
     }
     story.run(TRANSACTION_FAULT_DURATION)?;
     story.end()

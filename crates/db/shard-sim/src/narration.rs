@@ -248,7 +248,7 @@ fn request(command: &Command<'_>) -> String {
                     decision: Decision::Forget,
                     ..
                 } => "Abort",
-                PartStep::Finish { .. } => "Commit",
+                PartStep::Finish { .. } | PartStep::Commit { .. } => "Commit",
                 _ => "CleanUp",
             };
             format!("{step} ({})", transaction(part.id))
@@ -295,6 +295,9 @@ fn commit_step(Part { id, step }: &Part<'_>, reply: &Reply) -> Option<String> {
             let is_abort = *decided == Decision::Forget as i64;
             let decision = if is_abort { "abort" } else { "commit" };
             format!("records the decision on {name}: {decision}")
+        }
+        (PartStep::Commit { .. }, Reply::Transaction(_)) => {
+            format!("records the decision on {name}, commits it and unlocks its keys")
         }
         (PartStep::Finish { decision, .. }, _) => match (decision, reply) {
             (Decision::Forget, _) => format!("aborts {name} and unlocks its keys"),

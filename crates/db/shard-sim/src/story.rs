@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures_util::future::join;
 use kv_core::{Batch, Command, Put, Reply, SlotSet, hash_slot};
-use shard_core::{CONTROLLER, Configuration};
+use shard_core::{CONTROLLER, Configuration, Order, route};
 use sim::replay::Topic;
 use sim::scenario::catch;
 use sim::{Run, Violation};
@@ -18,6 +18,7 @@ use crate::abandoned::end_abandoned;
 use crate::bank::{audit, transfer};
 use crate::change::{administrate, command};
 use crate::clients::{ask, count, name, once, share};
+use crate::coordinator::Router;
 use crate::group::{Reach, Server};
 use crate::leader::tend;
 use crate::narration;
@@ -431,6 +432,22 @@ impl Story {
         };
         let mut replies = self.run_concurrently(CHANGE_MAX, core::iter::once(request))?;
         Ok(replies.pop().flatten().flatten())
+    }
+
+    /// Routes a batch through a server. Returns its replies, and the number of commits that it
+    /// waited for one after another; `None` if it failed or timed out.
+    ///
+    /// # Errors
+    ///
+    /// The first violated invariant.
+    pub fn route(&mut self, batch: Batch) -> Result<Option<(Vec<Reply>, u32)>, String> {
+        let router = Router::anywhere(&self.world);
+        let request = async move {
+            let replies = route(&router, &batch, Order::PerKey).await.ok()?;
+            Some((replies, router.sequential_commits()))
+        };
+        let mut outcomes = self.run_concurrently(CHANGE_MAX, [request].into_iter())?;
+        Ok(outcomes.pop().flatten().flatten())
     }
 
     /// A group's leader, if it has one.

@@ -6,7 +6,7 @@ use stdx::Instant;
 
 use crate::{
     Story, Summary, TRANSACTION_FAULT_DURATION, bank_settings, run, run_bank, run_keyspace,
-    run_model, run_pipelines, run_queues,
+    run_model, run_multi_puts, run_pipelines, run_queues,
 };
 
 /// The property of every violation. The detail names the invariant.
@@ -26,7 +26,7 @@ impl sim::Scenario for Swarm {
     fn sweep(&self, seeds: Seeds) -> Result<String, Vec<Failure>> {
         let (mut sum, mut failures) = (Summary::default(), Vec::new());
         for seed in seeds.iter() {
-            let runs = [run, run_bank, run_pipelines, run_keyspace].into_iter();
+            let runs = [run, run_bank, run_pipelines, run_multi_puts, run_keyspace].into_iter();
             let runs = runs.map(|run| run(seed, None));
             let queues = run_queues(seed, None).map(|it| it.cluster);
             let runs: Result<Vec<_>, _> = runs.chain([run_model(seed, None), queues]).collect();

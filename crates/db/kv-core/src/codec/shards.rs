@@ -7,6 +7,7 @@ use super::restore::check_records;
 use super::transaction::{put_transaction, take_transaction};
 use crate::command::Command;
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
+use crate::once::RequestName;
 use crate::opcode::{PART, SHIFT};
 use crate::reply::Reply;
 use crate::restore::NUMBER_MAX;
@@ -104,9 +105,9 @@ pub(super) fn take_shift<'a>(input: &mut &'a [u8]) -> Result<Shift<'a>, DecodeEr
 pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
     buf.put_u8(PART);
     put_string(buf, part.id);
+    buf.put_u8(tag_of(&part.step));
     match &part.step {
         PartStep::Hold { decider, part } => {
-            buf.put_u8(1);
             buf.put_u16_le(*decider);
             put_transaction(buf, part);
         }
@@ -116,14 +117,12 @@ pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
             request,
             part,
         } => {
-            buf.put_u8(10);
             buf.put_u16_le(*decider);
             slots.encode(buf);
             put_string(buf, request);
             put_transaction(buf, part);
         }
         PartStep::Decide { slot, decision } => {
-            buf.put_u8(2);
             buf.put_u16_le(*slot);
             buf.put_u8(*decision as u8);
         }
@@ -131,44 +130,69 @@ pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
             slot,
             decision,
             keep_ms,
+        }
+        | PartStep::Commit {
+            slot,
+            decision,
+            keep_ms,
         } => {
-            buf.put_u8(3);
             buf.put_u16_le(*slot);
             buf.put_u8(*decision as u8);
             put_number(buf, *keep_ms);
         }
-        PartStep::Forget { slot } => {
-            buf.put_u8(4);
-            buf.put_u16_le(*slot);
-        }
-        PartStep::Settle { for_ms } => {
-            buf.put_u8(5);
-            put_number(buf, *for_ms);
-        }
-        PartStep::Stand { for_ms } => {
-            buf.put_u8(6);
-            put_number(buf, *for_ms);
-        }
-        PartStep::Resume => buf.put_u8(7),
+        PartStep::Forget { slot } => buf.put_u16_le(*slot),
+        PartStep::Settle { for_ms } | PartStep::Stand { for_ms } => put_number(buf, *for_ms),
+        PartStep::Resume => {}
         PartStep::Claim {
             slot,
             decision,
             name,
             answer,
         } => {
-            buf.put_u8(8);
             buf.put_u16_le(*slot);
             buf.put_u8(*decision as u8);
             put_request(buf, *name);
             put_string(buf, answer);
         }
         PartStep::Answer { slot, name, answer } => {
-            buf.put_u8(9);
             buf.put_u16_le(*slot);
             put_request(buf, *name);
             put_string(buf, answer);
         }
+        PartStep::Intend { name, answers } => put_intent(buf, *name, *answers),
     }
+}
+
+const fn tag_of(step: &PartStep<'_>) -> u8 {
+    match step {
+        PartStep::Hold { .. } => 1,
+        PartStep::Decide { .. } => 2,
+        PartStep::Finish { .. } => 3,
+        PartStep::Forget { .. } => 4,
+        PartStep::Settle { .. } => 5,
+        PartStep::Stand { .. } => 6,
+        PartStep::Resume => 7,
+        PartStep::Claim { .. } => 8,
+        PartStep::Answer { .. } => 9,
+        PartStep::Prepare { .. } => 10,
+        PartStep::Commit { .. } => 11,
+        PartStep::Intend { .. } => 12,
+    }
+}
+
+/// The fields of [`PartStep::Intend`], in the log and in the record that it writes.
+pub(crate) fn put_intent(buf: &mut BytesMut, name: RequestName<'_>, answers: [&[u8]; 2]) {
+    put_request(buf, name);
+    for answer in answers {
+        put_string(buf, answer);
+    }
+}
+
+pub(crate) fn take_intent<'a>(
+    input: &mut &'a [u8],
+) -> Result<(RequestName<'a>, [&'a [u8]; 2]), DecodeError> {
+    let name = take_request(input)?;
+    Ok((name, [take_answer(input)?, take_answer(input)?]))
 }
 
 pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeError> {
@@ -225,6 +249,15 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
             request: take_string(input, "an idempotency key", REQUEST_NAME_BYTES_MAX)?,
             part: Box::new(take_transaction(input)?),
         },
+        11 => PartStep::Commit {
+            slot: take_slot(input)?,
+            decision: take_decision(input)?,
+            keep_ms: take_number(input, "a time")?,
+        },
+        12 => {
+            let (name, answers) = take_intent(input)?;
+            PartStep::Intend { name, answers }
+        }
         value => return Err(unknown("step of a part", value)),
     };
     Ok(Part { id, step })

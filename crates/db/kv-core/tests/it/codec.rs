@@ -369,6 +369,23 @@ fn replies() -> Vec<Reply> {
     all
 }
 
+fn parallel_commit_steps() -> [Command<'static>; 2] {
+    let commit = PartStep::Commit {
+        slot: 300,
+        decision: Decision::Otherwise,
+        keep_ms: 300,
+    };
+    let name = RequestName {
+        bytes: b"session",
+        sequence: 300,
+        previous: Some(7),
+        keep_ms: 300,
+    };
+    let answers = [Reply::Ok, Reply::Integer(300)].map(|it| &*it.encoded().to_vec().leak());
+    let steps = [commit, PartStep::Intend { name, answers }];
+    steps.map(|step| Command::Part(Box::new(Part { id: b"id", step })))
+}
+
 fn encode(command: &Command<'_>) -> BytesMut {
     let mut bytes = BytesMut::new();
     command.encode(&mut bytes);
@@ -377,7 +394,8 @@ fn encode(command: &Command<'_>) -> BytesMut {
 
 #[test]
 fn commands_round_trip_and_no_part_of_one_is_one() {
-    for command in commands().into_iter().chain(steps()) {
+    let steps = steps().into_iter().chain(parallel_commit_steps());
+    for command in commands().into_iter().chain(steps) {
         let bytes = encode(&command);
         let mut rest = &bytes[..];
         assert_eq!(Command::decode(&mut rest).as_ref(), Ok(&command));

@@ -16,6 +16,7 @@ use crate::features::level::Feature;
 use crate::ids::{HOME_GROUP, random};
 use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::{Backoff, PERIOD};
+use crate::shards::cleanup;
 
 /// Parts that the leader of one group ends at the same time.
 const ENDING_MAX: usize = 1_024;
@@ -45,6 +46,10 @@ impl Coordinator for Across<'_> {
                 tracing::debug!("slot {slot} was not told that a command has ended");
             }
         });
+    }
+
+    fn tell_later(&self, slot: u16, command: Batch) {
+        cleanup::defer(self.0, slot, command);
     }
 
     fn patience(&self) -> Backoff {

@@ -87,6 +87,9 @@ impl ReplicaHandle {
     /// Runs a batch in a sharded cluster.
     pub(crate) async fn execute_anywhere(&self, batch: Batch, order: Order) -> Outcome {
         self.hear_of_shards().await?;
+        if let Some(outcome) = self.execute_shared(&batch).await {
+            return outcome;
+        }
         route(&Across(self), &batch, order).await
     }
 

@@ -13,7 +13,7 @@ use stdx::GroupId;
 use tokio::sync::watch;
 
 use crate::ids::HOME_GROUP;
-use crate::shards::requests;
+use crate::shards::{batching, cleanup, requests};
 
 /// What is counted for each group that this node leads.
 pub(super) type Journeys = Mutex<BTreeMap<GroupId, Journey>>;
@@ -33,7 +33,9 @@ pub(crate) struct Shards {
     seen: AtomicU64,
     /// Rings when any of this changes, or group 0 begins here.
     pub(super) news: watch::Sender<()>,
-    pub(super) requests: requests::Requests,
+    pub(crate) requests: requests::Requests,
+    pub(super) queues: batching::Queues,
+    pub(super) cleanup: cleanup::Cleanup,
     pub(super) journeys: Journeys,
     /// Whether clients were there when slots last moved.
     pub(super) had_company: AtomicBool,
@@ -52,6 +54,8 @@ impl Default for Shards {
             seen: AtomicU64::new(0),
             news: watch::Sender::new(()),
             requests: requests::Requests::default(),
+            queues: batching::Queues::default(),
+            cleanup: cleanup::Cleanup::default(),
             journeys: Journeys::default(),
             had_company: AtomicBool::new(true),
             turn: tokio::sync::Mutex::default(),

@@ -260,23 +260,21 @@ fn decide(groups: &[Left]) -> Result<(), SurvivorError> {
         let parts = engine.view().parts_older_than(0);
         for part in parts {
             let id = &*part.id;
-            let mut owners = groups.iter().zip(&divided);
-            let decider = owners.find(|(_, slots)| slots.contains(part.decider));
-            let step = PartStep::Decide {
-                slot: part.decider,
-                decision: Decision::Forget,
-            };
-            let decided = match decider {
-                Some((left, _)) => run(&left.engine, &Command::Part(Box::new(Part { id, step })))?,
-                None => Reply::Nil,
-            };
-            let decision = match decided {
-                Reply::Integer(number) => u8::try_from(number).ok().and_then(Decision::from_u8),
-                _ => None,
-            };
+            let mut decision = Decision::Forget;
+            for slot in part.deciders() {
+                let mut owners = groups.iter().zip(&divided);
+                let Some((left, _)) = owners.find(|(_, slots)| slots.contains(slot)) else {
+                    continue;
+                };
+                let step = PartStep::Decide { slot, decision };
+                let decided = run(&left.engine, &Command::Part(Box::new(Part { id, step })))?;
+                let recorded = Decision::of_reply(&decided);
+                let commit = recorded.filter(|it| *it != Decision::Forget);
+                decision = commit.unwrap_or(decision);
+            }
             let step = PartStep::Finish {
                 slot: part.slot,
-                decision: decision.unwrap_or(Decision::Forget),
+                decision,
                 keep_ms: KEPT_MS,
             };
             run(engine, &Command::Part(Box::new(Part { id, step })))?;

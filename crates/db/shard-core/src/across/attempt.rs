@@ -1,37 +1,56 @@
-//! One attempt at a two-phase commit: prepare, decide, commit.
+//! One attempt at a two-phase commit.
+//!
+//! After the prepare round, a *parallel commit* asks every group to record the decision and apply
+//! it, in one step. Where that is not possible, one slot records the decision first.
 //!
 //! Between the decision and the end, an idempotent request has a provisional saved reply that
 //! tells a retry where to collect the real one:
 //!
 //! ```text
-//! the reply `AnswerNotKept` | decision u8 | the attempt, 16 bytes | slot u16, group u64 ..
+//! the reply `AnswerNotKept` | decision u8, plus 128 if parallel | the attempt, 16 bytes
+//!     | slot u16, group u64 ..
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kv_core::limits::ANSWER_KEPT_BYTES_MAX;
+use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, BATCH_BYTES_MAX};
 use kv_core::overlay::CONFLICT;
-use kv_core::shards::{Decision, Part, PartStep};
+use kv_core::shards::{Decision, PARALLEL_PARTS_MAX, Part, PartStep, parallel_id};
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use stdx::GroupId;
 
-use super::locks::{Abort, Locks};
+use super::locks::{Abort, Locks, Policy, Prepare};
 use super::shares::{Layout, Placement, Share, Shares, limit_replies, merge_replies, split};
 use super::{
     Coordinator, KEPT_MS, RETRY, Request, Shape, ask_slot, ask_until, batch_of, check_fence,
-    decision_of, is_moving,
+    is_moving, resolve,
 };
 use crate::join::join_all;
 
 const NOT_KEPT: Reply = Reply::Error(ReplyError::AnswerNotKept);
 
+/// Added to the decision in the provisional reply of a parallel commit.
+const PARALLEL: u8 = 128;
+
+/// Why nothing ran, and how the next attempt must differ.
+pub(super) enum Restart {
+    /// It met reserved keys, and needs reservations of its own.
+    WithReservations,
+    /// It must take its locks in order.
+    InOrder,
+    /// A part and its intent exceed one entry, so the commit cannot be parallel.
+    WithOneDecider,
+}
+
 pub(super) struct Attempt<'a, C> {
     coordinator: &'a C,
     request: &'a Request<'a>,
-    id: [u8; 16],
+    unique: [u8; 16],
+    id: Vec<u8>,
     layout: Layout,
     shares: Shares<'a>,
-    /// The slot that records the decision.
+    /// The slot of the first key. It has the saved reply, and a decision record.
     decider: u16,
+    is_parallel: bool,
 }
 
 impl<'a, C: Coordinator> Attempt<'a, C> {
@@ -39,48 +58,113 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
     pub(super) fn new(
         coordinator: &'a C,
         request: &'a Request<'a>,
-        id: [u8; 16],
+        unique: [u8; 16],
         placement: Placement,
+        may_be_parallel: bool,
     ) -> Option<Self> {
+        let shares = split(&request.transaction, &placement)?;
+        let decider = request.transaction.first_key().map_or(0, hash_slot);
+        let slots: Vec<_> = shares.values().map(Share::slot).collect();
+        let is_parallel = may_be_parallel
+            && slots.len() <= PARALLEL_PARTS_MAX
+            && slots.contains(&decider)
+            && shares.values().all(Share::locks_its_slot);
         Some(Self {
             coordinator,
             request,
-            id,
-            shares: split(&request.transaction, &placement)?,
+            unique,
+            id: match is_parallel {
+                true => parallel_id(unique, &slots),
+                false => unique.to_vec(),
+            },
             layout: placement.layout,
-            decider: request.transaction.first_key().map_or(0, hash_slot),
+            shares,
+            decider,
+            is_parallel,
         })
     }
 
-    /// `None` if nothing ran because of reserved keys, and the same request should run again.
-    pub(super) async fn run(&self, has_reservations: bool) -> Option<Result<Reply, C::Error>> {
-        let mut locks = Locks::new(self.coordinator, &self.id);
-        locks.has_priority = has_reservations;
-        let abort = match self.prepare(&mut locks).await {
-            Ok(wanted) => return Some(self.complete(locks, wanted).await),
+    pub(super) async fn run(&self, policy: Policy) -> Result<Result<Reply, C::Error>, Restart> {
+        let mut locks = Locks::new(self.coordinator, &self.id, policy);
+        let prepares = self.prepares(&locks);
+        let is_too_large = |it: &Prepare| it.batch.bytes().len() > BATCH_BYTES_MAX;
+        if self.is_parallel && prepares.iter().any(is_too_large) {
+            return Err(Restart::WithOneDecider);
+        }
+        let abort = match self.prepare(&mut locks, prepares).await {
+            Ok(wanted) if self.is_parallel => return Ok(self.commit(locks, wanted).await),
+            Ok(wanted) => return Ok(self.decide_and_finish(locks, wanted).await),
             Err(abort) => abort,
         };
+        let is_out_of_order = locks.is_out_of_order;
         locks.release().await;
-        if abort == Ok(CONFLICT) && !self.request.is_optimistic() {
-            return None;
+        if is_out_of_order {
+            return Err(Restart::InOrder);
         }
-        Some(self.refuse(abort).await)
+        if abort == Ok(CONFLICT) && !self.request.is_optimistic() {
+            return Err(Restart::WithReservations);
+        }
+        Ok(self.refuse(abort).await)
     }
 
-    /// Decides, and applies the decision to the prepared parts.
-    async fn complete(&self, locks: Locks<'_, C>, wanted: Decision) -> Result<Reply, C::Error> {
+    /// The second round of a parallel commit.
+    async fn commit(&self, mut locks: Locks<'_, C>, wanted: Decision) -> Result<Reply, C::Error> {
+        if let Some(answer) = locks.earlier.take() {
+            locks.release().await;
+            return self.repeat(answer).await;
+        }
+        let asked = self.shares.iter().map(|(group, share)| async move {
+            let step = PartStep::Commit {
+                slot: share.slot(),
+                decision: wanted,
+                keep_ms: KEPT_MS,
+            };
+            let batch = batch_of(&self.id, step);
+            ask_until(self.coordinator, |_| *group, &batch, |_| true).await
+        });
+        let outcomes = join_all(asked.collect()).await.into_iter();
+        let outcomes: Vec<_> = outcomes.collect::<Option<_>>().ok_or(C::UNKNOWN)?;
+        let was_repeated = outcomes.iter().any(|(_, retries)| *retries > 0);
+        let mut replies: Vec<_> = outcomes.into_iter().map(|(reply, _)| reply).collect();
+        if !replies.iter().all(|it| matches!(it, Reply::Transaction(_))) {
+            // A group has timed out on its locks, and is recording aborts.
+            let decision = resolve(self.coordinator, &self.id, &self.deciders()).await;
+            if decision.ok_or(C::UNKNOWN)? == Decision::Forget {
+                return self.abandon(locks, was_repeated, None).await;
+            }
+            replies = self.finish(wanted).await?;
+        }
+        self.conclude(wanted, replies).await.ok_or(C::UNKNOWN)
+    }
+
+    /// Records the decision in one slot, and then applies it to the prepared parts.
+    async fn decide_and_finish(
+        &self,
+        locks: Locks<'_, C>,
+        wanted: Decision,
+    ) -> Result<Reply, C::Error> {
         let (decided, retries) = self.decide(wanted).await.ok_or(C::UNKNOWN)?;
         let (decision, earlier) = match decided {
             Reply::Value(earlier) => (Decision::Forget, earlier),
-            other => (decision_of(&other).ok_or(C::UNKNOWN)?, None),
+            other => (Decision::of_reply(&other).ok_or(C::UNKNOWN)?, None),
         };
-        if decision != Decision::Forget {
-            let replies = self.finish(decision).await?;
-            return self.conclude(decision, replies).await.ok_or(C::UNKNOWN);
+        if decision == Decision::Forget {
+            return self.abandon(locks, retries > 0, earlier).await;
         }
+        let replies = self.finish(decision).await?;
+        self.conclude(decision, replies).await.ok_or(C::UNKNOWN)
+    }
+
+    /// Ends an attempt whose abort is recorded.
+    async fn abandon(
+        &self,
+        locks: Locks<'_, C>,
+        was_repeated: bool,
+        earlier: Option<Bytes>,
+    ) -> Result<Reply, C::Error> {
         locks.release().await;
         // Otherwise a copy of the proposal may be in flight, and must find the abort recorded.
-        if retries == 0 {
+        if !was_repeated {
             self.clean_up(None).await;
         }
         match earlier {
@@ -89,25 +173,61 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         }
     }
 
-    /// Takes the locks in all groups, and returns the decision to propose.
-    async fn prepare(&self, locks: &mut Locks<'_, C>) -> Result<Decision, Abort<C>> {
+    /// The slots that have a decision record.
+    fn deciders(&self) -> Vec<u16> {
+        match self.is_parallel {
+            true => self.shares.values().map(Share::slot).collect(),
+            false => vec![self.decider],
+        }
+    }
+
+    fn prepares(&self, locks: &Locks<'_, C>) -> Vec<Prepare> {
         let request = self.request.name.map_or(&[][..], |name| name.bytes);
-        let mut holds = true;
-        for (group, share) in &self.shares {
+        let intent = self.request.name.filter(|_| self.is_parallel).map(|name| {
+            let otherwise = match self.may_run_otherwise() {
+                true => self.first_answer(Decision::Otherwise),
+                false => NOT_KEPT.encoded(),
+            };
+            (name, [self.first_answer(Decision::Then), otherwise])
+        });
+        let prepares = self.shares.iter().map(|(group, share)| {
+            let intent = intent.as_ref().filter(|_| share.slot() == self.decider);
+            let intent = intent.map(|(name, [then, otherwise])| PartStep::Intend {
+                name: *name,
+                answers: [then, otherwise],
+            });
             let step = share.locking(self.decider, request);
-            holds &= locks.take(*group, share.slot(), step).await?;
-            if !holds && self.request.is_optimistic() {
-                return Err(Ok(CONFLICT));
-            }
+            locks.request((*group, share.slot()), step, intent)
+        });
+        prepares.collect()
+    }
+
+    /// Whether a compare can fail without aborting the attempt.
+    fn may_run_otherwise(&self) -> bool {
+        let Request {
+            transaction, shape, ..
+        } = self.request;
+        matches!(shape, Shape::Same | Shape::Succeeded) && !transaction.compares.is_empty()
+    }
+
+    /// Takes the locks in all groups, and returns the decision to propose.
+    async fn prepare(
+        &self,
+        locks: &mut Locks<'_, C>,
+        prepares: Vec<Prepare>,
+    ) -> Result<Decision, Abort<C>> {
+        let holds = locks.take(&prepares).await?;
+        if !holds && self.request.is_optimistic() {
+            return Err(Ok(CONFLICT));
         }
         // The keys are locked, so the next holder of the lock reaches them only after the commit.
         if let Some(fence) = self.request.fence {
             check_fence(self.coordinator, fence).await?;
         }
-        match self.request.shape {
-            _ if holds => Ok(Decision::Then),
-            Shape::Foreseen(_) | Shape::Rewritten(_) => Err(Ok(RETRY)),
-            _ => Ok(Decision::Otherwise),
+        match holds {
+            true => Ok(Decision::Then),
+            false if self.may_run_otherwise() => Ok(Decision::Otherwise),
+            false => Err(Ok(RETRY)),
         }
     }
 
@@ -160,8 +280,8 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
             return NOT_KEPT.encoded();
         }
         let mut answer = BytesMut::from(NOT_KEPT.encoded());
-        answer.put_u8(decision as u8);
-        answer.put_slice(&self.id);
+        answer.put_u8(decision as u8 | if self.is_parallel { PARALLEL } else { 0 });
+        answer.put_slice(&self.unique);
         for (slot, group) in &self.layout {
             answer.put_u16_le(*slot);
             answer.put_u64_le(group.get());
@@ -182,8 +302,9 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
     /// The attempt that a provisional reply refers to, if it covered the same slots: a client may
     /// reuse a token by mistake.
     fn earlier(&self, mut note: &[u8]) -> Option<(Self, Decision)> {
-        let decision = Decision::from_u8(note.try_get_u8().ok()?)?;
-        let (id, mut places) = note.split_first_chunk()?;
+        let first = note.try_get_u8().ok()?;
+        let (decision, is_parallel) = (Decision::from_u8(first & !PARALLEL)?, first >= PARALLEL);
+        let (unique, mut places) = note.split_first_chunk()?;
         let mut layout = Layout::new();
         while let Ok(slot) = places.try_get_u16_le() {
             layout.insert(slot, GroupId::new(places.try_get_u64_le().ok()?));
@@ -195,7 +316,14 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
             layout,
             ..Placement::default()
         };
-        Self::new(self.coordinator, self.request, *id, placement).map(|earlier| (earlier, decision))
+        let earlier = Self::new(
+            self.coordinator,
+            self.request,
+            *unique,
+            placement,
+            is_parallel,
+        )?;
+        Some((earlier, decision))
     }
 
     fn finishing(&self, share: &Share<'_>, decision: Decision) -> Batch {
@@ -237,22 +365,30 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         reply
     }
 
-    /// Deletes the decision once every group has applied it. If this is lost, the decision expires
-    /// much later.
+    /// Deletes the decision records once every group has applied the decision. If this is lost,
+    /// they expire much later.
     async fn clean_up(&self, reply: Option<&Reply>) {
         let (id, slot) = (&self.id, self.decider);
-        let mut batch = batch_of(id, PartStep::Forget { slot });
+        let mut deciders = self.deciders();
         let kept = reply.filter(|it| it.payload_bytes() <= ANSWER_KEPT_BYTES_MAX);
-        if let Some((name, reply)) = self.request.name.zip(kept) {
-            let answer = &reply.encoded();
+        let is_final = matches!(
+            self.request.shape,
+            Shape::Foreseen(_) | Shape::Optimistic(_)
+        );
+        if let Some((name, reply)) = self.request.name.zip(kept).filter(|_| !is_final) {
+            deciders.retain(|other| *other != slot);
+            let (mut batch, answer) = (batch_of(id, PartStep::Forget { slot }), &reply.encoded());
             let step = PartStep::Answer { slot, name, answer };
             batch.push(&Command::Part(Box::new(Part { id, step })));
             // A token may be repeated at once and with other compares, so its final reply must be
             // saved first. A session repeats a request exactly, and can collect the reply.
-            if name.sequence == 0 && ask_slot(self.coordinator, slot, &batch).await.is_some() {
-                return;
+            if name.sequence != 0 || ask_slot(self.coordinator, slot, &batch).await.is_none() {
+                self.coordinator.tell(slot, batch);
             }
         }
-        self.coordinator.tell(slot, batch);
+        for slot in deciders {
+            let forget = batch_of(id, PartStep::Forget { slot });
+            self.coordinator.tell_later(slot, forget);
+        }
     }
 }

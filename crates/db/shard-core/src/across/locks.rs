@@ -1,5 +1,12 @@
-//! The locks of one attempt: taken group by group, and released if the attempt does not commit.
+//! The locks of one attempt: taken in all groups, and released if the attempt does not commit.
+//!
+//! An attempt waits for a lock only while it holds none in a later group, which rules out deadlock.
+//! It first asks all groups at once. If that leaves it with a later lock but not an earlier one, it
+//! releases all, and the next attempt asks one group after another.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use kv_core::overlay::OptimisticCommand;
 use kv_core::shards::{Decision, Part, PartStep};
 use kv_core::{Batch, Command, Reply, ReplyError};
@@ -11,62 +18,188 @@ use crate::join::join_all;
 /// Why an attempt stopped, as its caller is told.
 pub(super) type Abort<C> = Result<Reply, <C as Coordinator>::Error>;
 
+/// How an attempt takes its locks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Policy {
+    /// It asks one group after another.
+    pub(super) is_ordered: bool,
+    /// The coordinator holds reservations, so no group refuses it because of reserved keys.
+    pub(super) has_priority: bool,
+    /// It needs no more locks once a compare has failed.
+    pub(super) stops_at_mismatch: bool,
+    /// The most backoffs for one group, if it gives up before the coordinator's deadline.
+    pub(super) waits_max: Option<usize>,
+}
+
+/// The request that prepares a part.
+pub(super) struct Prepare {
+    group: GroupId,
+    slot: u16,
+    pub(super) batch: Batch,
+    /// A refused slot lock stays queued.
+    may_queue: bool,
+    /// The batch ends with a [`PartStep::Intend`].
+    has_intent: bool,
+}
+
+/// A group's reply to a [`Prepare`].
+enum Vote<C: Coordinator> {
+    /// The locks are held; whether the part's compares hold.
+    Granted(bool),
+    /// Asking again may help.
+    Pending(Abort<C>),
+    Refused(Abort<C>),
+}
+
 pub(super) struct Locks<'a, C> {
     coordinator: &'a C,
     id: &'a [u8],
+    policy: Policy,
     /// The groups that granted their locks, each with the slot of its part.
     granted: Vec<(GroupId, u16)>,
-    /// The slot of a part whose locks were not granted, but may be held or queued.
-    doubtful: Option<u16>,
-    /// The coordinator holds reservations, so no group refuses it because of reserved keys.
-    pub(super) has_priority: bool,
+    /// The slots of parts whose locks were not granted, but may be held or queued.
+    doubtful: BTreeSet<u16>,
+    /// Waiting could have deadlocked. The next attempt must be ordered.
+    pub(super) is_out_of_order: bool,
+    /// The reply that an earlier attempt saved for the request of an intent.
+    pub(super) earlier: Option<Bytes>,
 }
 
 impl<'a, C: Coordinator> Locks<'a, C> {
-    pub(super) const fn new(coordinator: &'a C, id: &'a [u8]) -> Self {
+    pub(super) const fn new(coordinator: &'a C, id: &'a [u8], policy: Policy) -> Self {
         Self {
             coordinator,
             id,
+            policy,
             granted: Vec::new(),
-            doubtful: None,
-            has_priority: false,
+            doubtful: BTreeSet::new(),
+            is_out_of_order: false,
+            earlier: None,
         }
     }
 
-    /// Prepares a part, waiting for conflicting locks. Returns whether its compares hold.
-    pub(super) async fn take(
-        &mut self,
-        group: GroupId,
-        slot: u16,
+    /// Encodes a step that takes locks, and the intent that belongs to its part.
+    pub(super) fn request(
+        &self,
+        (group, slot): (GroupId, u16),
         step: PartStep<'_>,
-    ) -> Result<bool, Abort<C>> {
-        let may_queue = matches!(step, PartStep::Prepare { .. });
+        intent: Option<PartStep<'_>>,
+    ) -> Prepare {
+        let (may_queue, has_intent) = (matches!(step, PartStep::Prepare { .. }), intent.is_some());
         let mut batch = Batch::new();
-        if self.has_priority {
+        if self.policy.has_priority {
             batch.push(&OptimisticCommand::priority());
         }
-        batch.push(&Command::Part(Box::new(Part { id: self.id, step })));
-        let mut backoff = self.coordinator.patience();
-        loop {
-            let replies = self.coordinator.ask(group, batch.clone()).await;
-            let abort = match replies.and_then(|mut it| it.pop().ok_or(C::UNKNOWN)) {
-                Ok(Reply::Integer(holds)) => {
-                    self.granted.push((group, slot));
-                    self.doubtful = None;
-                    return Ok(holds != 0);
-                }
-                abort => abort,
-            };
-            let (is_busy, is_unknown) = (abort == Ok(RETRY), abort == Err(C::UNKNOWN));
-            if is_unknown || is_busy && may_queue {
-                self.doubtful = Some(slot);
+        for step in [Some(step), intent].into_iter().flatten() {
+            batch.push(&Command::Part(Box::new(Part { id: self.id, step })));
+        }
+        Prepare {
+            group,
+            slot,
+            batch,
+            may_queue,
+            has_intent,
+        }
+    }
+
+    /// Prepares parts, given in the order of their groups. Returns whether all compares hold.
+    pub(super) async fn take(&mut self, prepares: &[Prepare]) -> Result<bool, Abort<C>> {
+        let mut votes = match self.policy.is_ordered {
+            true => Vec::new(),
+            false => self.ask_all(prepares).await?,
+        }
+        .into_iter();
+        let mut holds = true;
+        for (nth, prepare) in prepares.iter().enumerate() {
+            let vote = votes.next();
+            if matches!(vote, Some(Vote::Pending(_))) && self.may_hold_any(&prepares[nth + 1..]) {
+                self.is_out_of_order = true;
+                return Err(Ok(RETRY));
             }
-            if !(is_busy || is_unknown) || !self.coordinator.wait(&mut backoff).await {
-                // Without a decision to commit, a part never runs, whatever became of its locks.
-                let not_run = Ok(Reply::Error(ReplyError::NotReached));
-                return Err(if is_unknown { not_run } else { abort });
+            holds &= self.wait_for(prepare, vote).await?;
+            if !holds && self.policy.stops_at_mismatch {
+                break;
             }
         }
+        Ok(holds)
+    }
+
+    async fn ask_all(&mut self, prepares: &[Prepare]) -> Result<Vec<Vote<C>>, Abort<C>> {
+        let coordinator = self.coordinator;
+        let asked = prepares.iter();
+        let asked = asked.map(|it| coordinator.ask(it.group, it.batch.clone()));
+        let outcomes = prepares.iter().zip(join_all(asked.collect()).await);
+        // All votes are noted before one of them ends the attempt, so that all locks are released.
+        let votes: Vec<_> = outcomes
+            .map(|(it, replies)| self.note(it, replies))
+            .collect();
+        let votes = votes.into_iter().map(|vote| match vote {
+            Vote::Refused(abort) => Err(abort),
+            vote => Ok(vote),
+        });
+        votes.collect()
+    }
+
+    /// Asks a group until it grants its locks. `vote` is its last reply, if it was asked before.
+    async fn wait_for(
+        &mut self,
+        prepare: &Prepare,
+        mut vote: Option<Vote<C>>,
+    ) -> Result<bool, Abort<C>> {
+        let (mut backoff, mut waits) = (self.coordinator.patience(), 0);
+        loop {
+            match vote {
+                None => {}
+                Some(Vote::Granted(holds)) => return Ok(holds),
+                Some(Vote::Refused(abort)) => return Err(abort),
+                Some(Vote::Pending(abort)) => {
+                    let may_wait = self.policy.waits_max.is_none_or(|max| waits < max);
+                    if !may_wait || !self.coordinator.wait(&mut backoff).await {
+                        return Err(abort);
+                    }
+                    waits += 1;
+                }
+            }
+            let replies = (self.coordinator.ask(prepare.group, prepare.batch.clone())).await;
+            vote = Some(self.note(prepare, replies));
+        }
+    }
+
+    /// Records which locks a reply leaves this attempt with.
+    fn note(&mut self, prepare: &Prepare, replies: Result<Vec<Reply>, C::Error>) -> Vote<C> {
+        let mut intent = None;
+        let reply = replies.and_then(|mut replies| {
+            intent = replies.pop_if(|_| prepare.has_intent);
+            replies.pop().ok_or(C::UNKNOWN)
+        });
+        match reply {
+            Ok(Reply::Integer(holds)) => {
+                self.granted.push((prepare.group, prepare.slot));
+                self.doubtful.remove(&prepare.slot);
+                if let Some(Reply::Value(earlier)) = intent {
+                    self.earlier = earlier;
+                }
+                Vote::Granted(holds != 0)
+            }
+            Ok(reply) if reply == RETRY => {
+                if prepare.may_queue {
+                    self.doubtful.insert(prepare.slot);
+                }
+                Vote::Pending(Ok(RETRY))
+            }
+            Err(error) if error == C::UNKNOWN => {
+                self.doubtful.insert(prepare.slot);
+                // Without a decision to commit, a part never runs, whatever became of its locks.
+                Vote::Pending(Ok(Reply::Error(ReplyError::NotReached)))
+            }
+            abort => Vote::Refused(abort),
+        }
+    }
+
+    fn may_hold_any(&self, prepares: &[Prepare]) -> bool {
+        prepares.iter().any(|it| {
+            self.doubtful.contains(&it.slot) || self.granted.contains(&(it.group, it.slot))
+        })
     }
 
     /// Aborts all parts. This needs no decision record as long as no commit was proposed
@@ -80,7 +213,7 @@ impl<'a, C: Coordinator> Locks<'a, C> {
                 }
             }
         });
-        if let Some(slot) = self.doubtful {
+        for &slot in &self.doubtful {
             self.coordinator.tell(slot, self.abort(slot));
         }
         join_all(asked.collect()).await;

@@ -44,6 +44,11 @@ impl<'a> Share<'a> {
         reply_slot(&self.part, self.slots.as_ref())
     }
 
+    /// Whether its locks keep [`Self::slot`] in its group.
+    pub(super) fn locks_its_slot(&self) -> bool {
+        self.slots.is_some() || self.part.first_key().is_some()
+    }
+
     /// Whether nodes without slot locks can prepare it.
     pub(super) fn is_keyed(&self) -> bool {
         self.part.commands().all(|it| it.first_key().is_some())

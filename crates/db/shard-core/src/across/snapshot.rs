@@ -11,7 +11,7 @@ use kv_core::{
 };
 use stdx::GroupId;
 
-use super::locks::{Abort, Locks};
+use super::locks::{Abort, Locks, Policy};
 use super::shares::{Share, Shares, limit_replies, locate, merge_replies, scope_of, split};
 use super::{Coordinator, RETRY, only_if};
 use crate::join::join_all;
@@ -102,11 +102,17 @@ impl<C: Coordinator> Snapshot<'_, '_, C> {
                 outcome => return outcome,
             }
         }
-        let id = self.coordinator.unique();
-        let mut locks = Locks::new(self.coordinator, &id);
-        let outcome = self.locked(&mut locks, &id).await;
-        locks.release().await;
-        outcome
+        let mut policy = Policy::default();
+        loop {
+            let id = self.coordinator.unique();
+            let mut locks = Locks::new(self.coordinator, &id, policy);
+            let outcome = self.locked(&mut locks, &id).await;
+            policy.is_ordered = locks.is_out_of_order;
+            locks.release().await;
+            if !policy.is_ordered {
+                return outcome;
+            }
+        }
     }
 
     async fn optimistic(&self) -> Result<Vec<Collected>, Abort<C>> {
@@ -139,12 +145,13 @@ impl<C: Coordinator> Snapshot<'_, '_, C> {
         locks: &mut Locks<'_, C>,
         id: &[u8],
     ) -> Result<Vec<Collected>, Abort<C>> {
-        for (group, share) in self.shares {
+        let prepares = self.shares.iter().map(|(group, share)| {
             // Each group decides for itself, so it can drop the locks while others are down.
             let slot = share.slot();
-            let step = share.locking(slot, &[]);
-            locks.take(*group, slot, step).await?;
-        }
+            locks.request((*group, slot), share.locking(slot, &[]), None)
+        });
+        let prepares: Vec<_> = prepares.collect();
+        locks.take(&prepares).await?;
         let before = self.collect(id, false).await?;
         let collected = self.collect(id, true).await?;
         let mut rounds = before.iter().zip(&collected);

@@ -13,6 +13,9 @@ use crate::configuration::{Configuration, HOME};
 const BUNDLE_COMMANDS_MAX: usize = 4_096;
 const BUNDLE_BYTES_MAX: usize = 1 << 20;
 
+/// The bytes that a key and its value take in a log entry, beside their own.
+const PAIR_BYTES: usize = 2;
+
 /// With more changes of group than this, one two-phase commit is faster than a commit per group.
 const BUNDLE_GROUP_CHANGES_MAX: usize = 6;
 
@@ -92,13 +95,45 @@ fn changes_locks(command: &Command<'_>) -> bool {
 }
 
 pub(super) fn plan<'c, 'a: 'c>(
-    commands: impl Iterator<Item = &'c Command<'a>>,
+    commands: impl Iterator<Item = &'c Command<'a>> + Clone,
     order: Order,
     place: impl Fn(&Command<'_>) -> Route,
 ) -> Step {
     match order {
-        Order::PerKey => wave(commands, place),
+        Order::PerKey => match wave(commands.clone(), place) {
+            Step::Alone => multi_puts(commands),
+            step => step,
+        },
         Order::Strict => bundle(commands, place),
+    }
+}
+
+/// The bytes that an unconditional `MultiPut` adds to a bundle; `None` for other commands.
+pub(super) fn multi_put_bytes(command: &Command<'_>) -> Option<usize> {
+    let Command::MultiPut {
+        pairs,
+        only_if_none_exists: false,
+    } = command
+    else {
+        return None;
+    };
+    let bytes = pairs.iter().map(|(key, value)| key.len() + value.len());
+    Some(bytes.sum::<usize>() + pairs.len() * PAIR_BYTES)
+}
+
+/// A cross-shard `MultiPut` shares its two-phase commit with those that follow it.
+fn multi_puts<'c, 'a: 'c>(commands: impl Iterator<Item = &'c Command<'a>>) -> Step {
+    let mut total = 0;
+    let sizes = commands
+        .take(BUNDLE_COMMANDS_MAX)
+        .map_while(multi_put_bytes);
+    let fitting = sizes.take_while(|bytes| {
+        total += bytes;
+        total <= BUNDLE_BYTES_MAX
+    });
+    match fitting.count() {
+        0 | 1 => Step::Alone,
+        count => Step::Bundle(count),
     }
 }
 
@@ -152,6 +187,10 @@ fn bundle<'c, 'a: 'c>(
     let (mut places, mut bytes) = (Vec::new(), 0);
     for command in commands.take(BUNDLE_COMMANDS_MAX) {
         let value = match command {
+            _ if let Some(more) = multi_put_bytes(command) => {
+                bytes += more;
+                &[][..]
+            }
             Command::Put(put) if put.returning != Returning::Old => put.value,
             Command::Append {
                 value, returning, ..

@@ -44,6 +44,7 @@ struct State {
     lost: std::ops::Range<usize>,
     /// A question that runs nowhere, and gets this reply.
     put_off: Option<(usize, Reply)>,
+    is_parallel: bool,
 }
 
 /// `b` and `c` are in the first group, `a` and `d` in the second.
@@ -95,6 +96,10 @@ impl Coordinator for Two {
 
     fn unique(&self) -> [u8; 16] {
         (self.state().asked as u128).to_le_bytes()
+    }
+
+    fn supports_parallel_commit(&self) -> bool {
+        self.state().is_parallel
     }
 }
 
@@ -192,6 +197,11 @@ fn named(command: Command<'_>) -> Command<'_> {
     Command::Once(Box::new(Once { name, command }))
 }
 
+/// Each question at which a failure may begin, with and without parallel commits.
+fn failures(questions: std::ops::Range<usize>) -> impl Iterator<Item = (usize, bool)> {
+    questions.flat_map(|question| [(question, false), (question, true)])
+}
+
 #[track_caller]
 fn assert_same(mut one: Group, two: &Two, command: &Command<'_>) {
     let expected = one.run(&batch(command)).pop();
@@ -207,11 +217,12 @@ fn assert_same(mut one: Group, two: &Two, command: &Command<'_>) {
 
 #[test]
 fn a_lost_answer_changes_nothing_and_no_decision_is_left_behind() {
-    for (command, lost) in commands()
+    for (command, (lost, is_parallel)) in commands()
         .iter()
-        .flat_map(|it| (0..9).map(move |lost| (it, lost)))
+        .flat_map(|it| failures(0..9).map(move |failure| (it, failure)))
     {
         let (one, two) = both();
+        two.state().is_parallel = is_parallel;
         two.state().lost = lost..lost + 1;
         assert_same(one, &two, command);
         let state = two.state();
@@ -226,8 +237,9 @@ fn a_lost_answer_changes_nothing_and_no_decision_is_left_behind() {
 #[test]
 fn a_request_retried_after_its_node_died_is_answered_and_ran_once() {
     for command in commands().into_iter().map(named) {
-        for death in 1..10 {
+        for (death, is_parallel) in failures(1..10) {
             let (one, two) = both();
+            two.state().is_parallel = is_parallel;
             two.state().lost = death..usize::MAX;
             let _unheard = now(run_across(&two, &command, 0));
             two.state().lost = 0..0;

@@ -4,6 +4,7 @@
 mod bank;
 mod challenges;
 mod clerks;
+mod commits;
 mod controllers;
 mod failures;
 mod groups;

@@ -1,9 +1,10 @@
 //! A participant in two-phase commit: prepares a part, records decisions, commits or aborts.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use super::slot_lock::{Scoped, SlotLock};
 use super::{Held, Shards, for_each_unlocked_key};
+use crate::codec::shards::{put_intent, take_intent};
 use crate::codec::transaction::put_transaction;
 use crate::command::Command;
 use crate::execution::Execution;
@@ -67,6 +68,15 @@ impl StateMachine {
                 decision,
                 keep_ms,
             } => self.finish(table, id, *slot, (*decision, *keep_ms)),
+            PartStep::Commit {
+                slot,
+                decision,
+                keep_ms,
+            } => self.commit(table, id, *slot, (*decision, *keep_ms)),
+            PartStep::Intend { name, answers } => match self.slot_of_part(id) {
+                Some(slot) => self.execution(table).intend(id, slot, *name, *answers),
+                None => Ok(Reply::Nil),
+            },
             PartStep::Forget { slot } => {
                 let key = decision_key(*slot, id);
                 let key = table.key(&key);
@@ -129,6 +139,28 @@ impl StateMachine {
         Ok(Reply::Integer(i64::from(holds)))
     }
 
+    /// The slot of a prepared part. Its locks keep that slot in this group.
+    fn slot_of_part(&self, id: &[u8]) -> Option<u16> {
+        Some(self.shards.as_ref()?.parts.get(id)?.slot)
+    }
+
+    fn commit<T: Table>(
+        &mut self,
+        table: &mut T,
+        id: &[u8],
+        slot: u16,
+        (decision, keep_ms): (Decision, u64),
+    ) -> Result<Reply, T::Error> {
+        // A late copy of this step must not write a record after the cleanup.
+        if let Some(slot) = self.slot_of_part(id) {
+            let key = decision_key(slot, id);
+            if self.execution(table).decide(&key, decision)? != Reply::Integer(decision as i64) {
+                return Ok(Reply::Nil);
+            }
+        }
+        self.finish(table, id, slot, (decision, keep_ms))
+    }
+
     fn finish<T: Table>(
         &mut self,
         table: &mut T,
@@ -136,15 +168,13 @@ impl StateMachine {
         slot: u16,
         (decision, keep_ms): (Decision, u64),
     ) -> Result<Reply, T::Error> {
-        let is_held = self
-            .shards
-            .as_ref()
-            .is_some_and(|shards| shards.parts.contains_key(id));
-        if !is_held {
+        if self.slot_of_part(id).is_none() {
             let known = self.execution(table).known(&finished_key(slot, id), 0)?;
             return Ok(known.unwrap_or(Reply::Nil));
         }
         let (held, lock) = self.shards_mut().let_go(id).expect("it was just seen");
+        // Removed first, and fulfilled last: the part may clear its slot.
+        let intent = self.execution(table).remove_intent(id, held.slot)?;
         if decision == Decision::Forget {
             return Ok(Reply::Nil);
         }
@@ -166,6 +196,9 @@ impl StateMachine {
             let replies = core::mem::take(&mut done.replies);
             let succeeded = decision == Decision::Then;
             **done = TransactionReply { succeeded, replies };
+        }
+        if let Some(intent) = intent {
+            self.execution(table).fulfil(held.slot, &intent, decision)?;
         }
         let key = finished_key(held.slot, id);
         self.execution(table)
@@ -266,6 +299,52 @@ impl<T: Table> Execution<'_, T> {
         Ok(earlier.map_or(forgotten, |answer| Reply::Value(Some(answer))))
     }
 
+    /// The part locks the request's first key, so no retry can run before the part has finished.
+    fn intend(
+        &mut self,
+        id: &[u8],
+        slot: u16,
+        name: RequestName<'_>,
+        answers: [&[u8]; 2],
+    ) -> Result<Reply, T::Error> {
+        let mut earlier = self.known_encoded(&answer_key(slot, name.bytes), name.sequence)?;
+        if earlier.is_none() && !self.make_room(slot, name)? {
+            earlier = Some(Reply::Error(ReplyError::TooManyAnswers).encoded());
+        }
+        if earlier.is_some() {
+            return Ok(Reply::Value(earlier));
+        }
+        self.keep_encoded(&intent_key(slot, id), 0, DECISION_KEPT_MS, |kept| {
+            // Every record of this kind begins with a reply.
+            Reply::Nil.encode(kept);
+            put_intent(kept, name, answers);
+        })?;
+        Ok(Reply::Ok)
+    }
+
+    fn remove_intent(&mut self, id: &[u8], slot: u16) -> Result<Option<Bytes>, T::Error> {
+        let key = intent_key(slot, id);
+        let Some(mut intent) = self.known_encoded(&key, 0)? else {
+            return Ok(None);
+        };
+        self.table.remove(self.table.key(&key))?;
+        Ok(Reply::decode(&mut intent).is_ok().then_some(intent))
+    }
+
+    /// Saves the reply of an intent, unless its session has sent a later request.
+    fn fulfil(&mut self, slot: u16, mut intent: &[u8], decision: Decision) -> Result<(), T::Error> {
+        // A client can write anything under this key, by choosing it as its token.
+        let Ok((name, [then, otherwise])) = take_intent(&mut intent) else {
+            return Ok(());
+        };
+        let request = answer_key(slot, name.bytes);
+        if self.known_encoded(&request, name.sequence)?.is_some() {
+            return Ok(());
+        }
+        let is_then = decision == Decision::Then;
+        self.give_answer(&request, name, if is_then { then } else { otherwise })
+    }
+
     fn replace_answer(
         &mut self,
         slot: u16,
@@ -294,9 +373,14 @@ impl<T: Table> Execution<'_, T> {
 
 const DECIDED: &[u8] = b"\0decided ";
 const FINISHED: &[u8] = b"\0part ";
+const INTENDED: &[u8] = b"\0intent ";
 
 fn decision_key(slot: u16, id: &[u8]) -> AnswerKey {
     answer_key(slot, &[DECIDED, id].concat())
+}
+
+fn intent_key(slot: u16, id: &[u8]) -> AnswerKey {
+    answer_key(slot, &[INTENDED, id].concat())
 }
 
 fn finished_key(slot: u16, id: &[u8]) -> AnswerKey {

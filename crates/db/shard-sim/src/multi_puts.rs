@@ -1,0 +1,110 @@
+//! Cross-shard `MSET`s that share transactions, within a pipeline and between clients.
+//!
+//! Each one writes keys of its own, so a later read shows what became of it. Some also write a key
+//! that all clients contend for.
+
+use kv_core::{Batch, Command, Reply, ReplyError, Transaction};
+use shard_core::{Order, route, route_shared};
+
+use crate::coordinator::{Router, retry_until_reply};
+use crate::{Lost, Shared, lock, turn};
+
+/// The keys of one command, beside the contended ones.
+const KEYS: usize = 4;
+
+/// The most batches in one transaction, and commands in one batch.
+const BATCHES_MAX: usize = 3;
+const COMMANDS_MAX: usize = 3;
+
+const CONTENDED: [&str; 2] = ["contended-a", "contended-b"];
+
+/// Writes until faults stop, and then checks every command.
+pub(crate) async fn write(world: Shared, client: usize) {
+    lock(&world).busy += 1;
+    let mut replies = Vec::new();
+    while !lock(&world).is_calm {
+        turn().await;
+        let (mut batches, mut nth) = (Vec::new(), replies.len());
+        let count = 1 + lock(&world).prng.index(BATCHES_MAX);
+        for _ in 0..count {
+            let (mut batch, prng) = (Batch::new(), &mut lock(&world).prng);
+            for _ in 0..=prng.index(COMMANDS_MAX) {
+                let mut keys = keys_of(client, nth);
+                keys.extend(
+                    CONTENDED
+                        .map(str::to_owned)
+                        .into_iter()
+                        .filter(|_| prng.chance(1, 8)),
+                );
+                batch.push(&Command::MultiPut {
+                    pairs: keys.iter().map(|key| (key.as_bytes(), &b"1"[..])).collect(),
+                    only_if_none_exists: false,
+                });
+                nth += 1;
+            }
+            batches.push(batch);
+        }
+        replies.extend(send(&Router::anywhere(&world), &batches).await);
+    }
+    let all: Vec<_> = (0..replies.len())
+        .flat_map(|nth| keys_of(client, nth))
+        .collect();
+    let found = exist(&world, &all).await;
+    for (nth, (reply, found)) in replies.iter().zip(found.chunks(KEYS)).enumerate() {
+        let is_right = match reply {
+            Reply::Ok => !found.contains(&false),
+            Reply::Error(ReplyError::Undecided) => found.iter().all(|it| *it == found[0]),
+            _ => !found.contains(&true),
+        };
+        let mut world = lock(&world);
+        world.summary.across += u64::from(*reply == Reply::Ok);
+        if !is_right {
+            let why = format!("MSET {nth} of client {client} got {reply:?}, and wrote {found:?}");
+            world.violation = Some(why);
+        }
+    }
+    lock(&world).busy -= 1;
+}
+
+fn keys_of(client: usize, nth: usize) -> Vec<String> {
+    (0..KEYS)
+        .map(|key| format!("{key}-of-{client}-{nth}"))
+        .collect()
+}
+
+/// Sends batches as a node does. Returns one reply per command.
+async fn send(router: &Router, batches: &[Batch]) -> Vec<Reply> {
+    let unknown = |batch: &Batch| vec![Reply::Error(ReplyError::Undecided); batch.len()];
+    match route_shared(router, batches).await {
+        Ok(Some(replies)) => replies.concat(),
+        Err(Lost) => batches.iter().flat_map(unknown).collect(),
+        Ok(None) => {
+            let mut replies = Vec::new();
+            for batch in batches {
+                let outcome = route(router, batch, Order::PerKey).await;
+                replies.extend(outcome.unwrap_or_else(|Lost| unknown(batch)));
+            }
+            replies
+        }
+    }
+}
+
+async fn exist(world: &Shared, keys: &[String]) -> Vec<bool> {
+    let reads = keys.iter().map(|key| Command::Get {
+        key: key.as_bytes(),
+    });
+    let mut batch = Batch::new();
+    batch.push(&Command::Transaction(Box::new(Transaction {
+        then: reads.collect(),
+        ..Transaction::default()
+    })));
+    match retry_until_reply(world, &batch).await {
+        Reply::Transaction(done) => (done.replies.iter())
+            .map(|reply| *reply != Reply::Value(None))
+            .collect(),
+        reply => {
+            lock(world).violation = Some(format!("a read returned {reply:?}"));
+            Vec::new()
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Parallel commits: their latency in commits, and their atomicity under faults.
+
+use kv_core::{Batch, Command, Once, Reply, RequestName, Transaction};
+use shard_sim::{Planted, Settings, Story, Summary, run_bank, run_multi_puts};
+
+use crate::{Told, check, keys, ms, tell};
+
+/// Seeds within which a planted bug must be found.
+const SEEDS: u64 = 60;
+
+fn once(sequence: u64, command: Command<'_>) -> Command<'_> {
+    let name = RequestName {
+        bytes: if sequence == 0 { b"token" } else { b"session" },
+        sequence,
+        previous: None,
+        keep_ms: 60_000,
+    };
+    Command::Once(Box::new(Once { name, command }))
+}
+
+fn takes(story: &mut Story, commands: &[Command<'_>], expected: u32) -> Told {
+    let mut batch = Batch::new();
+    commands.iter().for_each(|command| batch.push(command));
+    let (replies, commits) = story.route(batch)?.ok_or("there is no reply")?;
+    let has_failed = replies.iter().any(|it| matches!(it, Reply::Error(_)));
+    check(commits == expected && !has_failed, || {
+        format!("{commits} commits for {commands:?}: {replies:?}")
+    })
+}
+
+#[test]
+fn a_cross_shard_command_waits_for_two_commits_whatever_the_number_of_groups() {
+    let keys = keys(60);
+    let keys: Vec<_> = keys.iter().map(String::as_bytes).collect();
+    let multi_put = |only_if_none_exists| Command::MultiPut {
+        pairs: keys.iter().map(|key| (*key, &b"1"[..])).collect(),
+        only_if_none_exists,
+    };
+    let increments = Command::Transaction(Box::new(Transaction {
+        then: (keys.iter().map(|key| Command::Increment { key, by: 1 })).collect(),
+        ..Transaction::default()
+    }));
+    for groups in [2, 3, 8] {
+        let settings = Settings {
+            groups,
+            ..Settings::QUIET
+        };
+        tell(1, settings, |story| {
+            story.join(2..=groups)?;
+            // Every server hears of the last migration.
+            story.run(ms(500))?;
+            takes(story, &[multi_put(true)], 2)?;
+            takes(story, &[multi_put(false)], 2)?;
+            takes(story, &vec![multi_put(false); 16], 2)?;
+            takes(story, core::slice::from_ref(&increments), 2)?;
+            takes(story, &[once(1, increments.clone())], 2)?;
+            // A token's reply is saved before it is sent, unless it is known beforehand.
+            takes(story, &[once(0, increments.clone())], 3)?;
+            takes(story, &[Command::Delete { keys: keys.clone() }], 2)?;
+            takes(story, &[Command::Clear], 2)
+        });
+    }
+}
+
+#[test]
+fn multi_puts_that_share_a_transaction_are_atomic_and_errors_keep_their_promise() {
+    let mut sum = Summary::default();
+    for seed in 0..6 {
+        sum += run_multi_puts(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+    assert!(sum.across >= 300 && sum.handovers >= 30, "{sum:?}");
+}
+
+#[test]
+fn each_planted_bug_of_parallel_commits_is_found() {
+    for planted in [Planted::OneRecordAsked, Planted::CommitUnrecorded] {
+        for run in [run_bank, run_multi_puts] {
+            let is_found = (0..SEEDS).any(|seed| run(seed, Some(planted)).is_err());
+            assert!(is_found, "{planted:?} is not found in {SEEDS} seeds");
+        }
+    }
+}
