@@ -18,6 +18,8 @@ pub enum Feature {
     Redis8Commands,
     /// Read leases for followers: the lease policy `everywhere`.
     ReadLeases,
+    /// Cross-shard transactions that record their decision in every group, as they commit.
+    ParallelCommit,
 }
 
 impl Feature {
@@ -25,7 +27,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::ReadLeases.level();
+    pub const LEVEL_MAX: u32 = Self::ParallelCommit.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -35,6 +37,7 @@ impl Feature {
             Self::ComputedReads => 3,
             Self::Collections => 4,
             Self::CommitClocks | Self::Redis8Commands | Self::ReadLeases => 5,
+            Self::ParallelCommit => 6,
         }
     }
 }

@@ -71,6 +71,10 @@ impl Coordinator for Across<'_> {
     fn supports_slot_locks(&self) -> bool {
         self.0.node().features.supports(Feature::ScopedRequests)
     }
+
+    fn supports_parallel_commit(&self) -> bool {
+        self.0.node().features.supports(Feature::ParallelCommit)
+    }
 }
 
 impl ReplicaHandle {
