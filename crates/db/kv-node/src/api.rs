@@ -7,6 +7,7 @@ pub(crate) mod admin;
 pub(crate) mod admission;
 mod backup;
 pub(crate) mod database;
+mod leased_reads;
 mod local_reads;
 pub(crate) mod monitor;
 mod reserve;
@@ -19,6 +20,7 @@ pub use admin::Admin;
 pub use admission::Admission;
 pub use backup::BackupSource;
 pub use database::{ANSWER_KEPT, Database};
+pub use leased_reads::LeasedReads;
 pub use local_reads::LocalReads;
 pub use monitor::{GroupStatus, Monitor, NodeReport};
 

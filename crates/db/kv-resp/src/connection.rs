@@ -328,7 +328,8 @@ impl Connection {
         let waiting = !self.pending.is_empty();
         match command.spec.handler {
             Handler::Control(Control::Once | Control::Fence) => self.run_on_terms(command),
-            Handler::Read(read) if waiting || self.reads_remotely() => self.add_read(command, read),
+            Handler::Read(read) if waiting => self.add_read(command, read),
+            Handler::Read(read) if self.reads_remotely() => self.read_sharded(command, read),
             _ if waiting => Some(Next::Execute),
             Handler::Read(_) => self.read_now(),
             Handler::Listing(parse) => Some(Next::Listing(command, parse)),

@@ -14,7 +14,7 @@ use self::slot_lock::SlotLock;
 use super::StateMachine;
 use crate::changes::Change;
 use crate::codec::transaction::take_transaction;
-use crate::command::Command;
+use crate::command::{Command, Put};
 use crate::effects::Effect;
 use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
@@ -114,6 +114,9 @@ impl Shards {
 
     /// Why a command can't run here, if it can't.
     fn refusal(&self, command: &Command<'_>) -> Option<ReplyError> {
+        if let Command::Put(Put { key, .. }) | Command::Get { key } = command {
+            return self.refusal_of(key);
+        }
         if self.has_slot_locks() && command.is_keyspace_wide() {
             return Some(ReplyError::Held);
         }
@@ -135,7 +138,11 @@ impl Shards {
     }
 
     pub(super) fn refusal_of(&self, key: &[u8]) -> Option<ReplyError> {
-        let slot = hash_slot(key);
+        self.refusal_in(hash_slot(key), key)
+    }
+
+    #[inline]
+    fn refusal_in(&self, slot: u16, key: &[u8]) -> Option<ReplyError> {
         if !self.here.contains(slot) {
             Some(ReplyError::Elsewhere)
         } else if self.keys.contains(key) || self.is_locked(slot) {
@@ -337,6 +344,15 @@ impl StateMachine {
             return Some(ReplyError::Elsewhere);
         }
         self.shards.as_ref()?.refusal(command)
+    }
+
+    /// Whether a read of one key, which is in this slot, has no [`Self::refusal`].
+    #[inline]
+    #[must_use]
+    pub fn serves(&self, slot: u16, key: &[u8]) -> bool {
+        let shards = self.shards.as_ref();
+        self.sealed_restore().is_none()
+            && shards.is_none_or(|it| it.refusal_in(slot, key).is_none())
     }
 
     /// Whether some slots are unavailable until a migration or a restore proceeds.

@@ -31,12 +31,26 @@ impl Requests {
     /// Counts a command, if it is its turn.
     #[inline]
     pub(super) fn seen(&self, command: &Command<'_>) {
-        if self.turn.fetch_add(STEP, Ordering::Relaxed) < u32::MAX / COUNTED {
-            command.for_each_key(&mut |key| {
-                let slot = usize::from(hash_slot(key));
-                self.slots[slot].fetch_add(COUNTED, Ordering::Relaxed);
-            });
+        if self.is_sampled() {
+            command.for_each_key(&mut |key| self.count(hash_slot(key)));
         }
+    }
+
+    /// The same for a command on one key.
+    #[inline]
+    pub(crate) fn seen_in(&self, slot: u16) {
+        if self.is_sampled() {
+            self.count(slot);
+        }
+    }
+
+    #[inline]
+    fn is_sampled(&self) -> bool {
+        self.turn.fetch_add(STEP, Ordering::Relaxed) < u32::MAX / COUNTED
+    }
+
+    fn count(&self, slot: u16) {
+        self.slots[usize::from(slot)].fetch_add(COUNTED, Ordering::Relaxed);
     }
 
     /// Changes with every command.

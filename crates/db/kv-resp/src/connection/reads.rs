@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use engine::ReadView;
-use kv_commands::{Context, Flags, Handler, Source, Spec};
+use kv_commands::{Command, Context, Flags, Handler, Read, Source, Spec};
 use kv_core::ClusterTime;
 use kv_core::opcode::{Found, Records};
 use kv_node::node::{ReadError, Scope};
+use kv_node::shards::Order;
 use resp::{Encoder, Request};
 
 use super::auth::admit;
@@ -106,6 +107,36 @@ impl Connection {
         Some(Next::Barrier)
     }
 
+    /// Answers single-key reads from this node's replicas, as far as their groups have leases here.
+    /// The first other read joins the batch.
+    pub(super) fn read_sharded(&mut self, command: Command, first: Read) -> Option<Next> {
+        let frontend = Arc::clone(&self.frontend);
+        let reads = frontend.handle.database().leased_reads();
+        let Some(mut reads) = reads.filter(|_| !self.reads_at_leader) else {
+            return self.add_read(command, first);
+        };
+        // Only `step` redirects, and reads that share a check of their lease may overlap.
+        let is_single = frontend.redirects || frontend.order == Order::Strict;
+        let (done, written, mut is_first) = (self.done, self.output.len(), true);
+        self.answer_reads(|spec, read, request, context, encoder| {
+            let mut keys = spec.keys_of(request);
+            let is_due = core::mem::take(&mut is_first) || !is_single;
+            let key = keys.next().filter(|_| is_due && keys.next().is_none())?;
+            if spec.spans_slots(request) {
+                return None;
+            }
+            reads.read(key, |view| {
+                let source = Source::Local(&mut Applied(view));
+                read.answer(spec, request, source, context, encoder)
+            })
+        });
+        if self.done > done && reads.confirm() {
+            return None;
+        }
+        self.rewind(done, written);
+        self.add_read(command, first)
+    }
+
     /// Forgets answers that don't count: what was asked will be read again.
     fn rewind(&mut self, done: usize, written: usize) {
         self.done = done;
@@ -139,6 +170,25 @@ impl Connection {
         if view.as_ref().is_ok_and(|view| !view.has_all_slots()) {
             return;
         }
+        self.answer_reads(|spec, read, request, context, encoder| {
+            may(spec, request).then(|| {
+                let source = Source::Local(&mut Applied(view.clone()?));
+                read.answer(spec, request, source, context, encoder)
+            })
+        });
+    }
+
+    /// Answers the reads that the input begins with, until `answer` declines one.
+    fn answer_reads(
+        &mut self,
+        mut answer: impl FnMut(
+            &'static Spec,
+            Read,
+            &Request<'_>,
+            &mut Context<'_>,
+            &mut Encoder<'_>,
+        ) -> Option<Result<(), CommandError>>,
+    ) {
         let stats = self.frontend.stats.thread(self.thread);
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
@@ -168,15 +218,12 @@ impl Connection {
             };
             // These need `step`, which has seen only the first read.
             let is_special = self.mode.is_tracking || command.spec.flags.has(Flags::BLOCKING);
-            if is_special && last.is_some() || !may(command.spec, &request) {
+            if is_special && last.is_some() {
                 break;
             }
-            let result = match view {
-                Ok(view) => {
-                    let source = Source::Local(&mut Applied(view));
-                    read.answer(command.spec, &request, source, &mut context, &mut encoder)
-                }
-                Err(error) => Err(error.clone()),
+            let Some(result) = answer(command.spec, read, &request, &mut context, &mut encoder)
+            else {
+                break;
             };
             if let Err(error) = result {
                 encoder.error(error.text());

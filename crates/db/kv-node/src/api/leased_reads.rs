@@ -1,0 +1,96 @@
+//! Single-key reads in a sharded cluster, straight from this node's replicas.
+
+use std::sync::Arc;
+
+use engine::ReadView;
+use kv_core::hash_slot;
+use shard_core::Known;
+
+use crate::api::Database;
+use crate::node::inheritance::Scope;
+use crate::node::publish::LeaseEpoch;
+use crate::node::replica::Replica;
+
+/// A series of reads that were all requested before it began, each under the leader's lease or the
+/// read lease of its key's group. A lease is checked once for all reads of its group.
+///
+/// Read with [`Self::read`], then ask [`Self::confirm`], and only then answer.
+#[derive(Debug)]
+pub struct LeasedReads<'a> {
+    database: &'a Database,
+    known: Arc<Known>,
+    replicas: Vec<(Arc<Replica>, Lease)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Lease {
+    Leader(LeaseEpoch),
+    /// A read lease, with no write in flight.
+    Clear,
+    /// A read lease for the keys that no entry in flight affects.
+    PerKey,
+}
+
+impl Database {
+    /// Starts a series of reads. `None` until this node has a shard configuration.
+    #[must_use]
+    pub fn leased_reads(&self) -> Option<LeasedReads<'_>> {
+        Some(LeasedReads {
+            database: self,
+            known: self.home.node().shards.known()?,
+            replicas: Vec::new(),
+        })
+    }
+}
+
+impl LeasedReads<'_> {
+    /// Reads one key from a view. `None` if that needs another node, or if the key is locked or
+    /// migrating: use [`Database::execute`].
+    #[inline]
+    pub fn read<T>(&mut self, key: &[u8], read: impl FnOnce(&ReadView<'_>) -> T) -> Option<T> {
+        let (slot, database) = (hash_slot(key), self.database);
+        let (replica, lease) = self.replica_of(slot)?;
+        let guard = match lease {
+            Lease::Leader(_) | Lease::Clear => None,
+            Lease::PerKey => Some(replica.published.read_lease.begin_read()?),
+        };
+        // One view at a time: holding those of several groups could deadlock with their writers.
+        let view = replica.engine.view();
+        // The routed read reports a storage error.
+        let is_settled =
+            guard.is_none_or(|it| it.settles(Scope::Keys(&[key]), &view).unwrap_or(false));
+        if !is_settled || !view.machine().serves(slot, key) {
+            return None;
+        }
+        let found = read(&view);
+        drop(view);
+        database.home.node().shards.requests.seen_in(slot);
+        Some(found)
+    }
+
+    /// Whether everything that was read is linearizable.
+    #[must_use]
+    pub fn confirm(&self) -> bool {
+        self.replicas.iter().all(|(replica, lease)| match lease {
+            Lease::Leader(epoch) => replica.published.confirm_read(*epoch),
+            Lease::Clear | Lease::PerKey => true,
+        })
+    }
+
+    #[inline]
+    fn replica_of(&mut self, slot: u16) -> Option<&(Arc<Replica>, Lease)> {
+        let group = self.known.configuration.holder(slot);
+        if let Some(at) = self.replicas.iter().position(|it| it.0.group == group) {
+            return self.replicas.get(at);
+        }
+        let replica = self.database.home.node().replicas.get(group)?;
+        let published = &replica.published;
+        let lease = match published.begin_read() {
+            Some(epoch) => Lease::Leader(epoch),
+            None if published.read_lease.begin_read()?.is_clear => Lease::Clear,
+            None => Lease::PerKey,
+        };
+        self.replicas.push((replica, lease));
+        self.replicas.last()
+    }
+}
