@@ -16,6 +16,7 @@ use crate::features::level::Feature;
 use crate::ids::{HOME_GROUP, random};
 use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::{Backoff, PERIOD};
+use crate::shards::cleanup;
 
 /// Parts that the leader of one group ends at the same time.
 const ENDING_MAX: usize = 1_024;
@@ -47,6 +48,10 @@ impl Coordinator for Across<'_> {
         });
     }
 
+    fn tell_later(&self, slot: u16, command: Batch) {
+        cleanup::defer(self.0, slot, command);
+    }
+
     fn patience(&self) -> Backoff {
         Backoff::new(self.0.node().config.leader_wait)
     }
@@ -65,6 +70,10 @@ impl Coordinator for Across<'_> {
 
     fn supports_slot_locks(&self) -> bool {
         self.0.node().features.supports(Feature::ScopedRequests)
+    }
+
+    fn supports_parallel_commit(&self) -> bool {
+        self.0.node().features.supports(Feature::ParallelCommit)
     }
 }
 
