@@ -175,7 +175,7 @@ impl Database {
         Ok(allowed.then_some(found))
     }
 
-    /// The time since 1970: by this node's clock, unless that is wrong.
+    /// The time since 1970: by this node's clock, unless that is wrong. The caller may hold a view.
     #[must_use]
     pub fn time_of_day(&self) -> Duration {
         let own = Duration::from_nanos(clock::wall_nanos());

@@ -44,6 +44,7 @@ impl Shell {
         match replica.group {
             HOME_GROUP => {
                 let view = replica.engine.view();
+                replica.time.publish(view.time());
                 replica.node.permissions.applied(view.system());
                 replica.node.push.settings_applied(view.system());
                 replica.node.roster_applied(view.system());

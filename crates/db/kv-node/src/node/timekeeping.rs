@@ -21,6 +21,9 @@ use crate::clock;
 pub(crate) struct Timekeeping {
     pub(crate) node: NodeId,
     timekeeper: Mutex<Timekeeper>,
+    /// A copy of the engine's time, for [`Self::errors`]. Its callers may hold a view, and a second
+    /// view deadlocks behind a waiting writer.
+    published: Mutex<ClusterTime>,
     /// See [`crate::config::Config::clock_error_ms`].
     pub(crate) error_ms: Arc<AtomicI64>,
 }
@@ -37,6 +40,7 @@ impl Timekeeping {
         Self {
             node,
             timekeeper: Mutex::new(Timekeeper::new(node, clock::now(), applied)),
+            published: Mutex::new(applied),
             error_ms,
         }
     }
@@ -112,12 +116,14 @@ impl Timekeeping {
         }
     }
 
+    /// Publishes the time of the applied state.
+    pub(crate) fn publish(&self, applied: ClusterTime) {
+        *self.published.lock() = applied;
+    }
+
     /// The known offset of each node's wall clock from the cluster's, in milliseconds.
-    pub(crate) fn errors(
-        &self,
-        voters: &BTreeSet<NodeId>,
-        applied: ClusterTime,
-    ) -> BTreeMap<NodeId, i64> {
+    pub(crate) fn errors(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, i64> {
+        let applied = *self.published.lock();
         let Some(Reading { now, date_ms }) = self.read() else {
             return BTreeMap::new();
         };

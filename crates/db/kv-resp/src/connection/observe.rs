@@ -19,17 +19,12 @@ pub(super) struct Marks {
     shown: usize,
     /// The first of the requests that run together.
     segment: usize,
-    /// The time of the segment's reads, until it is reported.
-    reading: Option<Duration>,
 }
 
 impl Connection {
     /// Shows the consumed requests to monitors, and marks the start of the next one.
     #[inline]
     pub(super) fn mark(&mut self) {
-        if let Some(spent) = self.marks.reading.take() {
-            self.took(spent);
-        }
         if self.frontend.monitors.is_active() {
             self.show();
         }
@@ -72,14 +67,6 @@ impl Connection {
         if self.frontend.timings.is_notable(spent) {
             self.record(spent);
         }
-    }
-
-    /// [`Self::took`] for a caller that holds a view; the next [`Self::mark`] reports the time.
-    ///
-    /// A record's timestamp needs a view, too, and a second one deadlocks behind a waiting writer.
-    #[inline]
-    pub(super) const fn took_reading(&mut self, spent: Duration) {
-        self.marks.reading = Some(spent);
     }
 
     #[cold]

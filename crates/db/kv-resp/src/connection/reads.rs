@@ -199,6 +199,6 @@ impl Connection {
         let now = Instant::now();
         stats.spend(index, now - since);
         stats.reads.record(now - self.arrived);
-        self.took_reading(now - began);
+        self.took(now - began);
     }
 }

@@ -265,3 +265,24 @@ async fn the_status_tells_role_and_members() {
         Some(cluster.address(n(1)))
     );
 }
+
+#[tokio::test]
+async fn the_holder_of_a_view_can_read_the_time_while_a_write_waits() {
+    let cluster = TestCluster::started(1).await;
+    let (handle, reader) = (cluster.handle(n(1)), cluster.handle(n(1)));
+    let (done, is_done) = tokio::sync::oneshot::channel::<()>();
+    let reading = tokio::task::spawn_blocking(move || {
+        while !done.is_closed() {
+            // The view is held nearly all the time, so every write waits for it.
+            let _view = reader.database().view();
+            for _ in 0..100 {
+                assert!(!reader.database().time_of_day().is_zero());
+            }
+        }
+    });
+    for _ in 0..20 {
+        write(&handle, "key", "value").await;
+    }
+    drop(is_done);
+    within("the reader", reading).await.unwrap();
+}

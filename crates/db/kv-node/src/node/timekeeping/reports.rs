@@ -18,11 +18,11 @@ impl ReplicaHandle {
         self.replica.time.now_ms()
     }
 
-    /// By how many ms the time of day of each node is ahead of the cluster's.
+    /// By how many ms the time of day of each node is ahead of the cluster's. Only the home group
+    /// publishes the time that this needs.
     pub(crate) fn clock_errors(&self) -> BTreeMap<NodeId, i64> {
         let membership = self.replica.published.snapshot().membership;
-        let applied = self.view().time();
-        self.replica.time.errors(&membership.voters, applied)
+        self.replica.time.errors(&membership.voters)
     }
 }
 
