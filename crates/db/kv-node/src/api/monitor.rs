@@ -123,6 +123,8 @@ impl Monitor {
         let stats = self.all_stats();
         let own = shared.node.identity.node;
         let clocks = self.home.clock_errors();
+        // The snapshot may be 20 ms older than this. An applied entry is committed and in the log.
+        let applied = shared.engine.applied();
         let members = snapshot.membership.members().into_iter().map(|node_id| {
             let progress = snapshot.progress.iter().find(|peer| peer.id == node_id);
             MemberStatus {
@@ -158,10 +160,10 @@ impl Monitor {
             term: snapshot.term,
             leader,
             leader_address: leader.and_then(|leader| self.home.transport.address(leader)),
-            last_index: snapshot.last_index,
+            last_index: snapshot.last_index.max(applied),
             durable: snapshot.durable,
-            committed: snapshot.committed,
-            applied: shared.engine.applied(),
+            committed: snapshot.committed.max(applied),
+            applied,
             first_index: snapshot.first_index,
             members: members.collect(),
             disk: DiskStatus {

@@ -286,3 +286,15 @@ async fn the_holder_of_a_view_can_read_the_time_while_a_write_waits() {
     drop(is_done);
     within("the reader", reading).await.unwrap();
 }
+
+#[tokio::test]
+async fn the_status_never_shows_more_applied_than_committed() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    for _ in 0..20 {
+        write(&handle, "key", "value").await;
+        let status = handle.monitor().status();
+        assert!(status.applied <= status.committed, "{status:?}");
+        assert!(status.committed <= status.last_index, "{status:?}");
+    }
+}
