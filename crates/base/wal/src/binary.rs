@@ -64,6 +64,8 @@ struct Active {
     ending: Ending,
     /// Everything before this is durable.
     synced: u32,
+    /// The file's blocks before this offset have been written, not only allocated.
+    initialized: u32,
 }
 
 /// Whether the segment in reserve may be used.

@@ -11,6 +11,12 @@ pub const INDEX_STEP_BYTES: u32 = 16 << 10;
 pub const READ_BYTES: usize = 256 << 10;
 /// The write buffer keeps so much memory between batches.
 pub const BUFFER_KEPT_BYTES: usize = 8 << 20;
+/// A new segment is zeroed ahead of the log by this many times the size of the current write.
+pub const ZERO_AHEAD_FACTOR: u32 = 16;
+/// The least that is zeroed at once.
+pub const ZERO_AHEAD_BYTES_MIN: u32 = 64 << 10;
+/// The most. Writes that would need more get none: their zeros cost more time than they save.
+pub const ZERO_AHEAD_BYTES_MAX: u32 = 2 << 20;
 /// Live entries of lagging groups are moved out of the oldest segment if they are no more than one
 /// part in so many of a segment.
 pub const CARRY_FRACTION: u64 = 8;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::Failure;
 use super::segment::{Segment, SegmentHeader, segment_name, spare_name, spare_number};
+use super::{Active, Failure};
 use crate::disk::{Disk, DiskFile};
 use crate::log::Spares;
 
@@ -29,6 +29,8 @@ struct Spare {
     name: String,
     file: Arc<dyn DiskFile>,
     bytes: u32,
+    /// It was a segment, so its blocks have been written.
+    is_recycled: bool,
 }
 
 impl Pool {
@@ -65,6 +67,7 @@ impl Pool {
                     name,
                     file,
                     bytes: self.segment_bytes,
+                    is_recycled: false,
                 });
             } else {
                 disk.remove(name)
@@ -124,7 +127,12 @@ impl Pool {
                 source,
             });
         }
-        self.spares.push(Spare { name, file, bytes });
+        self.spares.push(Spare {
+            name,
+            file,
+            bytes,
+            is_recycled: false,
+        });
         Ok(())
     }
 
@@ -133,7 +141,7 @@ impl Pool {
         &mut self,
         disk: &dyn Disk,
         header: SegmentHeader,
-    ) -> Result<Arc<Segment>, Failure> {
+    ) -> Result<Active, Failure> {
         self.begun += 1;
         let at = self
             .spares
@@ -157,14 +165,16 @@ impl Pool {
             .map_err(Failure::on("rename", old_path))?;
         disk.sync_dir("")
             .map_err(Failure::on("fsync", disk.root().to_path_buf()))?;
-        Ok(Arc::new(Segment {
+        let segment = Arc::new(Segment {
             sequence: header.sequence,
             file: spare.file,
             path: disk.path(&name),
             name,
             salt,
             bytes: header.bytes,
-        }))
+        });
+        let initialized = if spare.is_recycled { spare.bytes } else { 0 };
+        Ok(Active::at_start_of(segment, initialized))
     }
 
     /// Takes the file of an obsolete segment. When this returns, the segment's removal is durable.
@@ -185,6 +195,7 @@ impl Pool {
                     name,
                     file: segment.file,
                     bytes: segment.bytes,
+                    is_recycled: true,
                 });
             }
             // A reader that still has it open can go on reading.

@@ -24,12 +24,13 @@ use crate::options::{Identity, Options};
 
 impl Active {
     /// A segment without records.
-    pub(super) fn at_start_of(segment: Arc<Segment>) -> Self {
+    pub(super) fn at_start_of(segment: Arc<Segment>, initialized: u32) -> Self {
         let ending = Ending {
             end: SEGMENT_HEADER_BYTES,
             link: segment.salt,
         };
         Self {
+            initialized,
             segment,
             ending,
             synced: SEGMENT_HEADER_BYTES,
@@ -152,6 +153,7 @@ pub(crate) fn recover(
         segment: Arc::clone(last),
         ending: stop.ending,
         synced: stop.ending.end,
+        initialized: stop.ending.end,
     };
     let segments = found
         .iter()
@@ -446,6 +448,7 @@ impl BinaryLog {
             segment,
             ending,
             synced,
+            ..
         } = &mut self.active;
         let body = number.to_le_bytes();
         let header = Header::seal(Kind::Opened, &body, ending.link, *synced, segment.salt);

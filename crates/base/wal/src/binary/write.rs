@@ -1,5 +1,6 @@
 //! The write path: a batch is staged in one buffer and written with one system call.
 
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,7 +12,10 @@ use super::replay::Group;
 use super::segment::{Ending, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::{Active, BinaryLog, Failure, Reserve};
 use crate::error::WalError;
-use crate::limits::{BUFFER_KEPT_BYTES, RECORD_BYTES_MAX};
+use crate::limits::{
+    BUFFER_KEPT_BYTES, RECORD_BYTES_MAX, ZERO_AHEAD_BYTES_MAX, ZERO_AHEAD_BYTES_MIN,
+    ZERO_AHEAD_FACTOR,
+};
 use crate::log::{Append, Base, LogEntry};
 use crate::shape::BaseRule;
 
@@ -80,6 +84,22 @@ impl Staged {
             base: part.base.map(|(base, rule)| (base.index, rule)),
         });
         Ok(())
+    }
+}
+
+impl Active {
+    /// Writes zeros after records that end at `end`, if those have reached unwritten blocks.
+    ///
+    /// A sync that covers such a block also writes the file's extents, and takes twice as long
+    /// (ext4, 4 KiB: 266 us against 134 us). This way one sync pays for many.
+    fn zero_ahead(&mut self, end: u32) -> io::Result<()> {
+        let ahead = (end - self.ending.end).saturating_mul(ZERO_AHEAD_FACTOR);
+        if end <= self.initialized || ahead > ZERO_AHEAD_BYTES_MAX {
+            return Ok(());
+        }
+        self.initialized = (end + ahead.max(ZERO_AHEAD_BYTES_MIN)).min(self.segment.bytes);
+        let zeros = vec![0; (self.initialized - end) as usize];
+        self.segment.file.write_all_at(&zeros, u64::from(end))
     }
 }
 
@@ -287,6 +307,7 @@ impl BinaryLog {
             segment,
             ending,
             synced,
+            ..
         } = &self.active;
         let mut after = *ending;
         let buffer = &mut self.staged.buffer;
@@ -302,8 +323,9 @@ impl BinaryLog {
         }
         let start = self.staged.records[range.start].start;
         let bytes = &buffer[start..start + (after.end - ending.end) as usize];
-        if let Err(source) = segment.file.write_all_at(bytes, u64::from(ending.end)) {
-            let path = segment.path.clone();
+        let written = segment.file.write_all_at(bytes, u64::from(ending.end));
+        if let Err(source) = written.and_then(|()| self.active.zero_ahead(after.end)) {
+            let path = self.active.segment.path.clone();
             return Err(self.poisoned(Failure {
                 action: "write",
                 path,
@@ -353,14 +375,14 @@ impl BinaryLog {
             bytes: segment_bytes,
         };
         let begun = self.pool.begin(&*self.disk, header);
-        let segment = begun.map_err(|failure| self.poisoned(failure))?;
+        let active = begun.map_err(|failure| self.poisoned(failure))?;
         self.closed
             .insert(self.active.segment.sequence, self.active.ending.end);
         self.shared
             .write()
             .segments
-            .insert(segment.sequence, Arc::clone(&segment));
-        self.active = Active::at_start_of(segment);
+            .insert(active.segment.sequence, Arc::clone(&active.segment));
+        self.active = active;
         self.reclaim_due = true;
         Ok(())
     }
@@ -375,6 +397,7 @@ impl BinaryLog {
             segment,
             ending,
             synced,
+            ..
         } = &self.active;
         if ((segment.bytes - ending.end) as usize) < HEADER_BYTES {
             return Ok(());

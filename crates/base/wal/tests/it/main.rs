@@ -11,3 +11,4 @@ mod flip;
 mod forgetful;
 mod model;
 mod random;
+mod zeroing;
