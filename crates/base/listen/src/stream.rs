@@ -5,6 +5,7 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 
 use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
@@ -112,6 +113,20 @@ impl Stream {
             Way::Plain(stream) => stream,
             Way::Encrypted(stream) => stream.get_ref().0,
         }
+    }
+
+    /// Moves the socket to the current runtime, which polls it from now on.
+    ///
+    /// # Errors
+    ///
+    /// When the process has too many open files.
+    pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        let moved = TcpStream::from_std(self.socket().as_fd().try_clone_to_owned()?.into())?;
+        match &mut self.way {
+            Way::Plain(stream) => *stream = moved,
+            Way::Encrypted(stream) => *stream.get_mut().0 = moved,
+        }
+        Ok(())
     }
 
     /// The peer's address.

@@ -20,7 +20,8 @@ use crate::node::inheritance::Inheritance;
 use crate::node::replica::Replica;
 use crate::node::timekeeping::describe_error;
 use crate::trace::Record;
-use crate::transport::submission::Responder;
+use crate::transport::reply::ReplyBatch;
+use crate::transport::submission::{LocalOutcome, Responder};
 
 /// Applied bytes between two places where the log may be cut.
 const MARK_BYTES: u64 = 1 << 20;
@@ -35,6 +36,8 @@ pub(crate) struct Shell {
     pub(crate) notes: Vec<Record>,
     /// What people who look at the log were told.
     pub(crate) commit_shown: LogIndex,
+    /// Flushed between two entries, and in every turn of the worker.
+    pub(crate) replies: ReplyBatch<LocalOutcome>,
 }
 
 impl Shell {
@@ -67,7 +70,12 @@ impl Host for Shell {
     type Error = EngineError;
 
     fn answer(&mut self, writer: Responder, outcome: Outcome) {
-        writer.answer(outcome);
+        match writer {
+            Responder::Local { answer } if outcome.is_ok() => {
+                self.replies.push(answer, Ok(outcome));
+            }
+            writer => writer.answer(outcome),
+        }
     }
 
     fn give_back(&mut self, writer: Responder, batch: Batch, leader: Option<NodeId>) {
@@ -91,6 +99,7 @@ impl Host for Shell {
         entry: &Entry,
         replies: Option<&mut Vec<Reply>>,
     ) -> Result<(), EngineError> {
+        self.replies.flush();
         let payload: &[u8] = match &entry.payload {
             Payload::Data(data) => data,
             Payload::Noop | Payload::Membership(_) => &[],
@@ -212,6 +221,7 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
         replica,
         notes: Vec::new(),
         commit_shown: LogIndex::ZERO,
+        replies: ReplyBatch::new(),
     };
     Group::new(shell.replica.group, raft, config, shell)
 }

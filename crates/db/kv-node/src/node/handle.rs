@@ -23,6 +23,7 @@ use crate::node::replica::Replica;
 use crate::node::shared::Shared;
 use crate::node::status::Role;
 use crate::transport::Transport;
+use crate::transport::reply::ReplySender;
 use crate::transport::submission::{Responder, Submission};
 
 /// How long a change of members or of the leader may take.
@@ -168,7 +169,7 @@ impl ReplicaHandle {
             }
             Some(full_disk::Refusal::UntilThereIsSpace) => return Ok(Err(ExecuteError::DiskFull)),
         }
-        let (answer, answered) = oneshot::channel();
+        let (answer, answered) = ReplySender::channel();
         let responder = Responder::Local { answer };
         let submission = Submission {
             group: replica.group,

@@ -5,11 +5,11 @@
 //! load.
 
 use core::mem;
-use core::time::Duration;
+use core::task::{Context, Poll, Waker};
 use std::collections::BTreeMap;
 
 use group_core::GATHERED_BYTES_MAX;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Mutex, MutexGuard};
 use raft::{ChunkRead, Durable, Fetched, MembershipChange, SnapshotFailure, SnapshotId};
 use stdx::{GroupId, LogIndex, NodeId};
 use tokio::sync::oneshot;
@@ -114,8 +114,8 @@ struct State {
     waiting: Drained,
     submission_bytes: usize,
     message_bytes: usize,
-    /// The worker is asleep and must be notified.
-    asleep: bool,
+    /// The worker's, while it waits.
+    waker: Option<Waker>,
     gathering: Gathering,
     closed: bool,
 }
@@ -155,7 +155,8 @@ impl State {
             submissions,
         } = &self.waiting;
         let gathering = !self.gathering.is_over && self.submission_bytes < GATHERED_BYTES_MAX;
-        !(controls.is_empty() && messages.is_empty() && readers.is_empty())
+        self.closed
+            || !(controls.is_empty() && messages.is_empty() && readers.is_empty())
             || !(submissions.is_empty() || gathering)
     }
 }
@@ -164,7 +165,6 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct Inbox {
     state: Mutex<State>,
-    notifier: Condvar,
     limits: Limits,
 }
 
@@ -172,7 +172,6 @@ impl Inbox {
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
             state: Mutex::default(),
-            notifier: Condvar::new(),
             limits,
         }
     }
@@ -194,7 +193,7 @@ impl Inbox {
         state.submission_bytes = bytes;
         state.gathering.count(submission.group);
         state.waiting.submissions.push(submission);
-        self.ring(state);
+        ring(state);
         Ok(())
     }
 
@@ -208,7 +207,7 @@ impl Inbox {
         }
         state.message_bytes = bytes;
         state.waiting.messages.push(received);
-        self.ring(state);
+        ring(state);
         true
     }
 
@@ -222,7 +221,7 @@ impl Inbox {
             return Err(Refusal::Full);
         }
         state.waiting.readers.push(reader);
-        self.ring(state);
+        ring(state);
         Ok(())
     }
 
@@ -231,65 +230,62 @@ impl Inbox {
         let mut state = self.state.lock();
         if !state.closed {
             state.waiting.controls.push(control);
-            self.ring(state);
+            ring(state);
         }
     }
 
     /// Takes nothing any more, and drops what waits.
     pub(crate) fn close(&self) {
-        let dropped = {
-            let mut state = self.state.lock();
-            state.closed = true;
-            mem::take(&mut state.waiting)
-        };
-        self.notifier.notify_one();
+        let mut state = self.state.lock();
+        state.closed = true;
+        let dropped = mem::take(&mut state.waiting);
+        ring(state);
         // Outside the lock: waking those who waited may take a while.
         drop(dropped);
     }
 
-    /// Waits until something is there or `timeout` has passed, then takes everything.
+    /// Sets how many submissions are `enough` for each group that is batching.
     ///
-    /// Submissions alone don't wake the worker until they are `enough` for their group or many bytes: it could do
-    /// nothing with them yet, and to be woken for each costs more than they do. `drained` must
-    /// be empty; its buffers become the inbox's.
-    pub(crate) fn take(
-        &self,
-        timeout: Option<Duration>,
-        enough: &BTreeMap<GroupId, usize>,
-        drained: &mut Drained,
-    ) {
+    /// Fewer don't wake the worker unless they are many bytes: it could do nothing with them yet,
+    /// and to be woken for each costs more than they do.
+    pub(crate) fn gather(&self, enough: &BTreeMap<GroupId, usize>) {
+        let State {
+            gathering, waiting, ..
+        } = &mut *self.state.lock();
+        gathering.begin(enough, &waiting.submissions);
+    }
+
+    /// Ready once something needs the worker, or the inbox is closed.
+    pub(crate) fn poll_urgent(&self, context: &Context<'_>) -> Poll<()> {
+        let mut state = self.state.lock();
+        if state.is_urgent() {
+            return Poll::Ready(());
+        }
+        state.waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    /// Takes everything. `drained` must be empty; its buffers become the inbox's.
+    pub(crate) fn take(&self, drained: &mut Drained) {
         debug_assert!(
             drained.is_empty(),
             "what was taken before must be dealt with"
         );
         let mut state = self.state.lock();
-        let State {
-            gathering, waiting, ..
-        } = &mut *state;
-        gathering.begin(enough, &waiting.submissions);
-        if !state.is_urgent() && !state.closed && timeout != Some(Duration::ZERO) {
-            state.asleep = true;
-            match timeout {
-                // A spurious wake-up only makes the worker look once more.
-                Some(timeout) => {
-                    let _timed_out = self.notifier.wait_for(&mut state, timeout);
-                }
-                None => self.notifier.wait(&mut state),
-            }
-            state.asleep = false;
-        }
         mem::swap(&mut state.waiting, drained);
+        state.waker = None;
         state.submission_bytes = 0;
         state.message_bytes = 0;
     }
+}
 
-    /// Wakes the worker if it sleeps: a busy one looks again by itself.
-    fn ring(&self, mut state: parking_lot::MutexGuard<'_, State>) {
-        let wake = state.is_urgent() && mem::take(&mut state.asleep);
-        drop(state);
-        if wake {
-            self.notifier.notify_one();
-        }
+/// Wakes the worker if it waits: a busy one looks again by itself.
+fn ring(mut state: MutexGuard<'_, State>) {
+    let is_urgent = state.is_urgent();
+    let waker = state.waker.take_if(|_| is_urgent);
+    drop(state);
+    if let Some(waker) = waker {
+        waker.wake();
     }
 }
 
@@ -306,10 +302,12 @@ pub(crate) enum Step {
 
 #[cfg(test)]
 mod tests {
+    use core::sync::atomic::{AtomicUsize, Ordering};
     use std::sync::Arc;
-    use std::thread;
+    use std::task::Wake;
 
     use super::*;
+    use crate::transport::reply::ReplySender;
     use crate::transport::submission::Responder;
 
     fn inbox() -> Inbox {
@@ -330,51 +328,54 @@ mod tests {
         }
     }
 
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Lets a worker wait; the result counts its wake-ups.
+    fn wait(inbox: &Inbox) -> impl Fn() -> usize {
+        let wakes = Arc::new(Wakes(AtomicUsize::new(0)));
+        let waker = Waker::from(Arc::clone(&wakes));
+        assert!(inbox.poll_urgent(&Context::from_waker(&waker)).is_pending());
+        move || wakes.0.load(Ordering::Relaxed)
+    }
+
     #[test]
-    fn a_sleeping_worker_is_woken_by_what_arrives() {
-        let inbox = Arc::new(inbox());
-        let other = Arc::clone(&inbox);
-        let worker = thread::spawn(move || {
-            let mut drained = Drained::default();
-            while drained.is_empty() {
-                other.take(None, &BTreeMap::new(), &mut drained);
-            }
-            drained.messages.len()
-        });
-        assert!(inbox.receive(received(1)));
-        assert_eq!(worker.join().unwrap(), 1);
+    fn a_waiting_worker_is_woken_once_by_what_arrives_and_by_the_end() {
+        let inbox = inbox();
+        let wakes = wait(&inbox);
+        assert!(inbox.receive(received(1)) && inbox.receive(received(1)));
+        assert_eq!(wakes(), 1);
+        inbox.take(&mut Drained::default());
+        let wakes = wait(&inbox);
+        inbox.close();
+        assert_eq!(wakes(), 1);
     }
 
     #[test]
     fn a_patient_worker_takes_submissions_with_what_else_arrives() {
-        let inbox = Arc::new(inbox());
-        let submit = || {
-            let (answer, answered) = oneshot::channel();
+        let inbox = inbox();
+        inbox.gather(&[(GroupId::new(1), 3)].into());
+        let wakes = wait(&inbox);
+        for _ in 0..2 {
+            let (answer, _) = ReplySender::channel();
             let submission = Submission {
                 group: GroupId::new(1),
                 batch: kv_core::Batch::new(),
                 responder: Responder::Local { answer },
             };
             assert!(inbox.submit(submission).is_ok());
-            answered
-        };
-        let other = Arc::clone(&inbox);
-        let worker = thread::spawn(move || {
-            let mut drained = Drained::default();
-            let (mut rounds, mut seen) = (0, (0, 0));
-            while seen.1 == 0 {
-                other.take(None, &[(GroupId::new(1), 3)].into(), &mut drained);
-                rounds += 1;
-                seen = (seen.0 + drained.submissions.len(), drained.messages.len());
-                drained.submissions.clear();
-            }
-            (rounds, seen)
-        });
-        let _answers = [submit(), submit()];
+        }
+        assert_eq!(wakes(), 0, "submissions alone didn't wake it");
         assert!(inbox.receive(received(1)));
-        let (rounds, seen) = worker.join().unwrap();
-        assert_eq!(seen, (2, 1));
-        assert_eq!(rounds, 1, "submissions alone didn't wake it");
+        assert_eq!(wakes(), 1);
+        let mut drained = Drained::default();
+        inbox.take(&mut drained);
+        assert_eq!((drained.submissions.len(), drained.messages.len()), (2, 1));
     }
 
     #[test]
@@ -396,7 +397,7 @@ mod tests {
         assert!(inbox.receive(received(100)));
         assert!(!inbox.receive(received(1)));
         let mut drained = Drained::default();
-        inbox.take(None, &BTreeMap::new(), &mut drained);
+        inbox.take(&mut drained);
         assert_eq!(drained.messages.len(), 1);
         assert!(inbox.receive(received(1)));
     }

@@ -5,6 +5,7 @@ use core::time::Duration;
 use std::panic::catch_unwind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::Receiver;
 use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
@@ -67,6 +68,8 @@ fn fail(shared: &Shared, reason: &str) {
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) worker: JoinHandle<()>,
+    /// Disconnects when the worker has stopped. Its thread ends later, with the transport.
+    pub(crate) working: Receiver<()>,
     pub(crate) writer: JoinHandle<()>,
     pub(crate) checkpointer: JoinHandle<()>,
     pub(crate) fetcher: JoinHandle<()>,
@@ -148,6 +151,7 @@ impl Runner {
     fn end_in_order(&self, running: Running) {
         let Running {
             worker,
+            working,
             writer,
             checkpointer,
             fetcher,
@@ -156,18 +160,19 @@ impl Runner {
             data,
         } = running;
         // Proposals in flight need the log and the peers until the worker is done.
-        join(worker);
+        let _disconnected = working.recv();
         self.queues.log.close(true);
         join(writer);
         self.queues.checkpointer.close(true);
         join(checkpointer);
-        self.finish(fetcher, snapshots, &tasks);
+        self.finish(worker, fetcher, snapshots, &tasks);
         drop(data);
     }
 
     fn end(&self, running: Running) {
         let Running {
             worker,
+            working,
             writer,
             checkpointer,
             fetcher,
@@ -175,14 +180,20 @@ impl Runner {
             tasks,
             data,
         } = running;
-        join(worker);
+        let _disconnected = working.recv();
         join(writer);
         join(checkpointer);
-        self.finish(fetcher, snapshots, &tasks);
+        self.finish(worker, fetcher, snapshots, &tasks);
         drop(data);
     }
 
-    fn finish(&self, fetcher: JoinHandle<()>, snapshots: JoinHandle<()>, tasks: &[AbortHandle]) {
+    fn finish(
+        &self,
+        worker: JoinHandle<()>,
+        fetcher: JoinHandle<()>,
+        snapshots: JoinHandle<()>,
+        tasks: &[AbortHandle],
+    ) {
         self.queues.fetches.close();
         self.queues.snapshots.close();
         join(fetcher);
@@ -191,6 +202,7 @@ impl Runner {
             task.abort();
         }
         self.transport.close();
+        join(worker);
         self.home.node.replicas.clear();
     }
 }

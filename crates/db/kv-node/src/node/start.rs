@@ -54,7 +54,9 @@ use crate::shards::state::Shards;
 use crate::shards::tend::tend_groups;
 use crate::snapshot::{self, SnapshotThread};
 use crate::trace::Trace;
-use crate::transport::{self, Book, GrpcQueues, Identity, Joined, Stores, Transport};
+use crate::transport::{
+    self, Book, GrpcQueues, Identity, Inbound, Joined, PeerQueue, Stores, Transport,
+};
 use crate::visitors::Connections;
 
 /// Connections of gRPC clients that wait to be taken.
@@ -368,14 +370,15 @@ impl Assembly {
             transport: transport.clone(),
         };
         endpoint.transport.get_or_init(|| transport.downgrade());
+        let (peers, links) = mpsc::channel(1);
         let runner =
-            start_threads(&handle, log, groups, data).map_err(|source| StartError::Io {
+            start_threads(&handle, log, groups, data, links).map_err(|source| StartError::Io {
                 action: "start the threads for",
                 path: node.config.data_dir.clone(),
                 source,
             })?;
         let (grpc_sender, grpc) = mpsc::channel(GRPC_BACKLOG);
-        spawn_tasks(&runner, &handle, listener, grpc_sender, found);
+        spawn_tasks(&runner, &handle, listener, peers, grpc_sender, found);
         Ok((handle, runner, grpc))
     }
 }
@@ -445,6 +448,7 @@ fn start_threads(
     log: Box<dyn wal::Log>,
     groups: Vec<Group>,
     data: DataDir,
+    links: mpsc::Receiver<Inbound>,
 ) -> io::Result<Arc<Runner>> {
     let (shared, transport) = (&handle.replica.node, &handle.transport);
     let config = &shared.config;
@@ -495,6 +499,7 @@ fn start_threads(
     };
     let fetches = Arc::clone(&queues.fetches);
     let fetcher_shared = Arc::clone(shared);
+    let (at_work, working) = std::sync::mpsc::sync_channel(0);
     let running = Running {
         writer: spawn(shared, "log", move || writer.run())?,
         checkpointer: spawn(shared, "checkpointer", move || checkpointer.run())?,
@@ -502,7 +507,10 @@ fn start_threads(
             fetcher::run(&fetches, &reader, &fetcher_shared)
         })?,
         snapshots: spawn(shared, "snapshot", move || snapshots.run())?,
-        worker: spawn(shared, "raft", move || worker.run())?,
+        worker: spawn(shared, "raft", move || {
+            worker::thread::run(worker, links, at_work)
+        })?,
+        working,
         tasks: Vec::new(),
         data,
     };
@@ -518,6 +526,7 @@ fn spawn_tasks(
     runner: &Arc<Runner>,
     handle: &ReplicaHandle,
     listener: Option<Listener>,
+    peers: PeerQueue,
     grpc: mpsc::Sender<tokio::net::TcpStream>,
     found: disk::Identity,
 ) {
@@ -531,7 +540,7 @@ fn spawn_tasks(
             plain: grpc,
             others: handle.node().other_grpc.sender.clone(),
         };
-        let serving = transport::serve(handle.transport.clone(), listener, entrance, queues);
+        let serving = transport::serve(handle.transport.clone(), listener, entrance, peers, queues);
         tasks.push(tokio::spawn(serving).abort_handle());
     }
     tasks.push(tokio::spawn(keep_fresh(handle.clone())).abort_handle());

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! loop {
-//!     take everything that has arrived, or sleep until the next timeout
+//!     take everything that has arrived, or poll the peers' links until the next timeout
 //!     step the cores: completions, messages, timeouts, reads, proposals
 //!     until nothing is left to do {
 //!         hand all writes to the log thread     one write, one fdatasync, in parallel to what follows
@@ -19,10 +19,15 @@
 //! of the node; another worker would own others.
 
 mod events;
+pub(super) mod thread;
+mod timer;
 
+use core::future::poll_fn;
 use core::mem;
+use core::task::Poll;
 use core::time::Duration;
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -30,8 +35,10 @@ use group_core::Contact;
 use raft::{NodeHeartbeats, RoleKind, SnapshotAction};
 use shard_core::CONTROLLER;
 use stdx::{GroupId, Instant, NodeId};
+use tokio::task::yield_now;
 use wal::Spares;
 
+use self::timer::Timer;
 use crate::error::{ExecuteError, describe};
 use crate::ids::{HOME_GROUP, random};
 use crate::node::checkpointer::Checkpointer;
@@ -40,7 +47,7 @@ use crate::node::disk_watch::Hang;
 use crate::node::fetcher;
 use crate::node::group::{self, Group};
 use crate::node::groups::Groups;
-use crate::node::inbox::{Admin, Control, Drained};
+use crate::node::inbox::{Admin, Control, Drained, Inbox};
 use crate::node::inheritance::Inheritance;
 use crate::node::log_writer::{Job, LogQueue};
 use crate::node::publish::Snapshot;
@@ -135,7 +142,9 @@ impl Worker {
     }
 
     /// Works until it is told to stop, or the node is halted.
-    pub(crate) fn run(mut self) -> Result<(), String> {
+    async fn run(mut self) -> Result<(), String> {
+        let no_timer = |error| format!("the timer of the Raft thread has failed: {error}");
+        let mut timer = Timer::new().map_err(no_timer)?;
         let mut drained = Drained::default();
         for group in self.groups.iter() {
             self.connect(group);
@@ -146,7 +155,11 @@ impl Worker {
             let gathering = self.groups.gathering();
             let gather = (!gathering.is_empty()).then_some(self.shared.config.entry_delay);
             let timeout = self.timeout(now).into_iter().chain(gather).min();
-            self.shared.inbox.take(timeout, gathering, &mut drained);
+            let inbox = &self.shared.inbox;
+            inbox.gather(gathering);
+            let waited = wait(inbox, &mut timer, timeout.map(|it| now.after(it))).await;
+            waited.map_err(no_timer)?;
+            inbox.take(&mut drained);
             if self.shared.halted.load(Ordering::Acquire) {
                 break;
             }
@@ -445,6 +458,7 @@ impl Worker {
                 let heartbeats = may_quiesce.then_some(&mut self.heartbeats);
                 busy |= group.settle(now, heartbeats);
                 self.publish(group);
+                group.host.replies.flush();
             }
             self.send(&mut groups);
             for group in groups.awake() {
@@ -596,6 +610,25 @@ impl Worker {
             }
         }
     }
+}
+
+/// Waits for input or the deadline, and lets the thread's other tasks read the peers' sockets.
+async fn wait(inbox: &Inbox, timer: &mut Timer, deadline: Option<Instant>) -> io::Result<()> {
+    let mut polls = 0_usize;
+    poll_fn(|context| {
+        polls += 1;
+        match inbox.poll_urgent(context) {
+            Poll::Ready(()) => Poll::Ready(Ok(())),
+            Poll::Pending => timer.poll_until(context, deadline),
+        }
+    })
+    .await?;
+    // A busy worker must not starve those tasks, and no timeout may fire before the messages that
+    // would prevent it have been read.
+    if polls == 1 || deadline.is_some_and(|it| it <= clock::now()) {
+        yield_now().await;
+    }
+    Ok(())
 }
 
 /// The state of a group as others may see it.

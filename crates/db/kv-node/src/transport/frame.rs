@@ -32,6 +32,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use group_core::Outcome;
 use kv_core::ClockReport;
+use listen::{ReadHalf, Stream, WriteHalf};
 use raft::{Message, NodeHeartbeat};
 use stdx::{GroupId, NodeId};
 use thiserror::Error;
@@ -214,6 +215,19 @@ pub(crate) struct ItemReader<R> {
     buffer: BytesMut,
 }
 
+impl ItemReader<Stream> {
+    pub(crate) const fn stream(&mut self) -> &mut Stream {
+        &mut self.stream
+    }
+
+    /// Splits the connection, and keeps what was read ahead.
+    pub(crate) fn into_split(self) -> (ItemReader<ReadHalf>, WriteHalf) {
+        let (stream, writer) = self.stream.into_split();
+        let buffer = self.buffer;
+        (ItemReader { stream, buffer }, writer)
+    }
+}
+
 impl<R: AsyncRead + Unpin> ItemReader<R> {
     pub(crate) fn new(stream: R) -> Self {
         Self {
@@ -234,7 +248,8 @@ impl<R: AsyncRead + Unpin> ItemReader<R> {
         }
     }
 
-    fn take(&mut self) -> Result<Option<(Kind, Bytes)>, FrameError> {
+    /// The next item, if it has been read already.
+    pub(crate) fn take(&mut self) -> Result<Option<(Kind, Bytes)>, FrameError> {
         let Some((header, _)) = self.buffer.split_first_chunk::<HEADER_BYTES>() else {
             self.make_room(0);
             return Ok(None);

@@ -1,5 +1,6 @@
 //! A node's connection to one other node: dialled, kept, and dialled again.
 
+use core::convert::Infallible;
 use core::time::Duration;
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice};
@@ -16,6 +17,7 @@ use stdx::{Backoff, GroupId, NodeId, Prng};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
@@ -26,6 +28,7 @@ use crate::transport::frame::{
 };
 use crate::transport::outbox::Outbox;
 use crate::transport::peers::Transport;
+use crate::transport::reply::{ReplyBatch, ReplySender};
 
 /// The first pause after a failed attempt to connect; it doubles from there.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -49,7 +52,7 @@ const SLICES_MAX: usize = 64;
 #[derive(Debug, Default)]
 struct Forwards {
     next_id: u64,
-    waiting: HashMap<u64, oneshot::Sender<Outcome>>,
+    waiting: HashMap<u64, ReplySender<Outcome>>,
 }
 
 /// The way to one other node.
@@ -104,7 +107,7 @@ impl Link {
         let no_leader = ExecuteError::NoLeader {
             leader: Some(self.peer),
         };
-        let (answer, answered) = oneshot::channel();
+        let (answer, answered) = ReplySender::channel();
         let id = {
             let mut forwards = self.forwards.lock();
             forwards.next_id += 1;
@@ -116,10 +119,13 @@ impl Link {
         item.body().put_u64_le(id);
         item.body().put_u64_le(group.get());
         batch.encode(item.body());
-        if !self.outbox.push_forward(id, item.finish()) {
+        let Some(flush) = self.outbox.push_forward(id, item.finish()) else {
             self.forwards.lock().waiting.remove(&id);
             return Err(no_leader);
-        }
+        };
+        // The other ready tasks of this thread add their writes, and all leave in one system call.
+        yield_now().await;
+        drop(flush);
         tokio::select! {
             biased;
             answer = answered => if let Ok(outcome) = answer {
@@ -131,23 +137,24 @@ impl Link {
         Err(ExecuteError::Unknown)
     }
 
-    fn settle_forward(&self, id: u64, outcome: Outcome) {
+    fn settle_forward(&self, id: u64, outcome: Outcome, replies: &mut ReplyBatch<Outcome>) {
         let waiting = self.forwards.lock().waiting.remove(&id);
         if let Some(answer) = waiting {
-            // The requester may have given up.
-            drop(answer.send(outcome));
+            replies.push(answer, outcome);
         }
     }
 
     /// The connection is gone: what was not sent did not happen, the rest may have.
     fn disconnected(&self) {
+        let mut replies = ReplyBatch::new();
         for id in self.outbox.close() {
             let leader = Some(self.peer);
-            self.settle_forward(id, Err(ExecuteError::NoLeader { leader }));
+            self.settle_forward(id, Err(ExecuteError::NoLeader { leader }), &mut replies);
         }
+        replies.flush();
         let unknown: Vec<_> = self.forwards.lock().waiting.drain().collect();
         for (_, answer) in unknown {
-            drop(answer.send(Err(ExecuteError::Unknown)));
+            answer.send(Err(ExecuteError::Unknown));
         }
     }
 }
@@ -282,21 +289,32 @@ async fn read_outcomes(
     link: &Link,
     transport: &Transport,
 ) -> FrameError {
-    loop {
-        let settled = match reader.next().await {
-            Ok((Kind::Outcome, body)) => {
-                decode_outcome(body).map(|(id, outcome)| link.settle_forward(id, outcome))
+    let mut replies = ReplyBatch::new();
+    let settled: Result<Infallible, FrameError> = async {
+        loop {
+            let item = if let Some(item) = reader.take()? {
+                item
+            } else {
+                replies.flush();
+                reader.next().await?
+            };
+            match item {
+                (Kind::Outcome, body) => {
+                    let (id, outcome) = decode_outcome(body)?;
+                    link.settle_forward(id, outcome, &mut replies);
+                }
+                (Kind::Book, mut body) => transport.take_book(link.peer, &mut body)?,
+                _ => {
+                    let what = "an item on a dialled connection";
+                    return Err(FrameError::Malformed { what });
+                }
             }
-            Ok((Kind::Book, mut body)) => transport.take_book(link.peer, &mut body),
-            Ok(_) => Err(FrameError::Malformed {
-                what: "an item on a dialled connection",
-            }),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = settled {
-            return error;
         }
     }
+    .await;
+    let Err(error) = settled;
+    replies.flush();
+    error
 }
 
 /// Writes what the outbox gets, as much as there is with each system call.

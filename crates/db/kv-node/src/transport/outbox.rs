@@ -1,23 +1,23 @@
 //! The send queue of one connection.
 //!
 //! A task drains it. Waking that task takes longer than a short write, and a commit waits for two
-//! of them. So when the queue is empty, the Raft thread writes short messages to the socket itself,
-//! without blocking.
+//! of them. So while the task is idle, the Raft thread and the tasks that forward writes write a
+//! short queue to the socket themselves, without blocking.
 
 use core::mem;
 use std::collections::VecDeque;
-use std::io::Write as _;
+use std::io::{IoSlice, Write as _};
 use std::net::TcpStream;
 
 use bytes::{Buf as _, Bytes};
 use group_core::Outcome;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::transport::frame::encode_outcome;
 
-/// Longer messages are left to the task: to copy them would hold up the Raft thread.
-const SHORT_BYTES_MAX: usize = 32 << 10;
+/// A longer queue is left to the task: to copy it would hold up the Raft thread.
+const SHORT_BYTES_MAX: usize = 128 << 10;
 
 /// An item and what may happen to it.
 #[derive(Debug)]
@@ -44,20 +44,48 @@ struct Queue {
     open: bool,
     /// The connection's socket, which doesn't block, unless what goes there has to be encrypted.
     socket: Option<TcpStream>,
-    /// The task has written all that it took.
-    is_written: bool,
+    /// The task has written all that it took, and waits to be woken.
+    is_idle: bool,
     /// Items dropped since the last look, for the metrics.
     dropped: u64,
 }
 
 impl Queue {
-    /// How much of a message the socket took, if it was worth an attempt.
-    fn write_at_once(&self, bytes: &[u8]) -> Option<usize> {
-        let is_next = self.is_written && self.items.is_empty();
-        let socket = self.socket.as_ref();
-        let mut socket = socket.filter(|_| is_next && bytes.len() <= SHORT_BYTES_MAX)?;
+    fn push(&mut self, bytes: Bytes, class: Class) {
+        self.bytes += bytes.len();
+        self.items.push_back(Waiting { bytes, class });
+    }
+
+    /// Writes as much as the socket takes, if the task is idle and the queue is short.
+    fn write_at_once(&mut self) {
+        let is_due = self.is_idle && (1..=SHORT_BYTES_MAX).contains(&self.bytes);
+        let Some(mut socket) = self.socket.as_ref().filter(|_| is_due) else {
+            return;
+        };
+        let slices = self.items.iter().map(|item| IoSlice::new(&item.bytes));
         // If it is full or broken, the task finds that out, too.
-        socket.write(bytes).ok()
+        let mut written = (socket.write_vectored(&slices.collect::<Vec<_>>())).unwrap_or(0);
+        self.bytes -= written;
+        while let Some(item) = self.items.front_mut().filter(|_| written > 0) {
+            if written < item.bytes.len() {
+                item.bytes.advance(written);
+                // The other side has its beginning.
+                item.class = Class::Kept;
+                break;
+            }
+            written -= item.bytes.len();
+            self.items.pop_front();
+        }
+    }
+}
+
+/// Sends the queue when dropped, so that a cancelled sender leaves nothing behind.
+#[derive(Debug)]
+pub(crate) struct Flush<'a>(&'a Outbox);
+
+impl Drop for Flush<'_> {
+    fn drop(&mut self) {
+        self.0.flush(self.0.queue.lock());
     }
 }
 
@@ -96,17 +124,9 @@ impl Outbox {
     }
 
     /// Raft messages: the oldest make room for them.
-    pub(crate) fn push_raft(&self, mut bytes: Bytes) {
+    pub(crate) fn push_raft(&self, bytes: Bytes) {
         let mut queue = self.queue.lock();
         if !queue.open {
-            return;
-        }
-        if let Some(count) = queue.write_at_once(&bytes) {
-            bytes.advance(count);
-            if !bytes.is_empty() {
-                // The other side has its beginning.
-                self.push(queue, bytes, Class::Kept);
-            }
             return;
         }
         while queue.bytes + bytes.len() > self.bytes_max {
@@ -120,26 +140,28 @@ impl Outbox {
             queue.bytes -= dropped.bytes.len();
             queue.dropped += 1;
         }
-        self.push(queue, bytes, Class::Replaceable);
+        queue.push(bytes, Class::Replaceable);
+        self.flush(queue);
     }
 
-    /// A forwarded write. False if it was not taken.
+    /// Queues a forwarded write, which leaves with the next flush. `None` if it was not taken.
     #[must_use]
-    pub(crate) fn push_forward(&self, id: u64, bytes: Bytes) -> bool {
-        let queue = self.queue.lock();
+    pub(crate) fn push_forward(&self, id: u64, bytes: Bytes) -> Option<Flush<'_>> {
+        let mut queue = self.queue.lock();
         let full = !queue.items.is_empty() && queue.bytes + bytes.len() > self.bytes_max;
         if !queue.open || full {
-            return false;
+            return None;
         }
-        self.push(queue, bytes, Class::Forward(id));
-        true
+        queue.push(bytes, Class::Forward(id));
+        Some(Flush(self))
     }
 
     /// Something small that must arrive if the connection lasts.
     pub(crate) fn push_kept(&self, bytes: Bytes) {
-        let queue = self.queue.lock();
+        let mut queue = self.queue.lock();
         if queue.open {
-            self.push(queue, bytes, Class::Kept);
+            queue.push(bytes, Class::Kept);
+            self.flush(queue);
         }
     }
 
@@ -148,12 +170,12 @@ impl Outbox {
         self.push_kept(encode_outcome(id, outcome));
     }
 
-    fn push(&self, mut queue: parking_lot::MutexGuard<'_, Queue>, bytes: Bytes, class: Class) {
-        let first = queue.items.is_empty();
-        queue.bytes += bytes.len();
-        queue.items.push_back(Waiting { bytes, class });
+    /// Writes the queue, or wakes the task for it.
+    fn flush(&self, mut queue: MutexGuard<'_, Queue>) {
+        queue.write_at_once();
+        let wakes = !queue.items.is_empty() && mem::take(&mut queue.is_idle);
         drop(queue);
-        if first {
+        if wakes {
             self.wake.notify_one();
         }
     }
@@ -166,8 +188,8 @@ impl Outbox {
                 if !queue.open {
                     return false;
                 }
-                queue.is_written = queue.items.is_empty();
-                if !queue.is_written {
+                queue.is_idle = queue.items.is_empty();
+                if !queue.is_idle {
                     queue.bytes = 0;
                     into.extend(queue.items.drain(..).map(|item| item.bytes));
                     return true;
@@ -199,9 +221,9 @@ mod tests {
         outbox.push_raft(Bytes::from_static(b"lost: no connection"));
         outbox.open(None);
         outbox.push_raft(Bytes::from_static(b"old.."));
-        assert!(outbox.push_forward(1, Bytes::from_static(b"fwd")));
+        assert!(outbox.push_forward(1, Bytes::from_static(b"fwd")).is_some());
         outbox.push_raft(Bytes::from_static(b"newer.."));
-        assert!(!outbox.push_forward(2, Bytes::from_static(b"x")));
+        assert!(outbox.push_forward(2, Bytes::from_static(b"x")).is_none());
         let mut items = VecDeque::new();
         assert!(outbox.take(&mut items).await);
         assert_eq!(
@@ -215,10 +237,18 @@ mod tests {
     async fn closing_names_the_forwards_that_were_not_sent() {
         let outbox = Outbox::new(100);
         outbox.open(None);
-        assert!(outbox.push_forward(1, Bytes::from_static(b"sent")));
+        assert!(
+            outbox
+                .push_forward(1, Bytes::from_static(b"sent"))
+                .is_some()
+        );
         let mut items = VecDeque::new();
         assert!(outbox.take(&mut items).await);
-        assert!(outbox.push_forward(2, Bytes::from_static(b"not sent")));
+        assert!(
+            outbox
+                .push_forward(2, Bytes::from_static(b"not sent"))
+                .is_some()
+        );
         assert_eq!(outbox.close(), [2]);
         assert!(!outbox.take(&mut items).await);
     }
@@ -243,10 +273,29 @@ mod tests {
         outbox.push_raft(Bytes::from_static(b"direct"));
         far.read_exact(&mut got).await.unwrap();
         assert_eq!(&got, b"direct");
-        outbox.push_kept(Bytes::from_static(b"first"));
-        outbox.push_raft(Bytes::from_static(b"second"));
-        assert!(outbox.take(&mut items).await);
-        assert_eq!(items, [&b"first"[..], b"second"]);
+        let flush = outbox.push_forward(1, Bytes::from_static(b"1st"));
+        outbox.push_raft(Bytes::from_static(b"2nd"));
+        far.read_exact(&mut got).await.unwrap();
+        assert_eq!(&got, b"1st2nd");
+        drop(flush);
+    }
+
+    #[tokio::test]
+    async fn forwards_wait_for_the_first_flush_and_then_count_as_sent() {
+        let (near, mut far) = pair().await;
+        let outbox = Outbox::new(100);
+        outbox.open(Some(near));
+        let (mut items, mut got) = (VecDeque::new(), Vec::new());
+        let idle = timeout(Duration::ZERO, outbox.take(&mut items)).await;
+        assert!(idle.is_err());
+        let first = outbox.push_forward(1, Bytes::from_static(b"one"));
+        let _second = outbox.push_forward(2, Bytes::from_static(b"two"));
+        assert_eq!(outbox.measure().0, 6);
+        drop(first);
+        let _third = outbox.push_forward(3, Bytes::from_static(b"three"));
+        assert_eq!(outbox.close(), [3]);
+        far.read_to_end(&mut got).await.unwrap();
+        assert_eq!(got, b"onetwo");
     }
 
     #[tokio::test]

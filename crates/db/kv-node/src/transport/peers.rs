@@ -202,6 +202,12 @@ impl Transport {
         drop(self.inner.runtime.spawn(task));
     }
 
+    /// Returns once the transport is closed.
+    pub(crate) async fn closed(&self) {
+        // The sender lives as long as `self`.
+        drop(self.inner.closed.subscribe().wait_for(|it| *it).await);
+    }
+
     /// A reference that doesn't keep the transport alive.
     pub(crate) fn downgrade(&self) -> WeakTransport {
         WeakTransport {
@@ -441,6 +447,18 @@ impl Transport {
         }
         Proofs::shared().learn(&take_proofs(body));
         Ok(())
+    }
+
+    /// [`Self::take_book`] for the Raft thread, which must not wait while a book is saved.
+    pub(super) async fn take_book_elsewhere(
+        &self,
+        from: NodeId,
+        mut body: Bytes,
+    ) -> Result<(), FrameError> {
+        let transport = self.clone();
+        let task = async move { transport.take_book(from, &mut body) };
+        let taken = self.inner.runtime.spawn(task).await;
+        taken.unwrap_or(Err(FrameError::Closed))
     }
 
     /// The first item on a connection to `to`.

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use group_core::Outcome;
 use kv_core::Batch;
 use stdx::GroupId;
-use tokio::sync::oneshot;
 
 use crate::error::ExecuteError;
 use crate::transport::Outbox;
+use crate::transport::reply::ReplySender;
+
+/// An outcome, or the batch back if this node is not the leader.
+pub(crate) type LocalOutcome = Result<Outcome, (ExecuteError, Batch)>;
 
 /// Commands that go into the log together.
 #[derive(Debug)]
@@ -21,10 +24,8 @@ pub(crate) struct Submission {
 /// Where the outcome goes.
 #[derive(Debug)]
 pub(crate) enum Responder {
-    /// A local frontend, which gets the batch back if this node is not the leader.
-    Local {
-        answer: oneshot::Sender<Result<Outcome, (ExecuteError, Batch)>>,
-    },
+    /// A local frontend.
+    Local { answer: ReplySender<LocalOutcome> },
     /// Another node, which forwarded the commands over this connection under this number.
     Remote { connection: Arc<Outbox>, id: u64 },
 }
@@ -33,7 +34,7 @@ impl Responder {
     /// Sends the outcome. The requester may have given up.
     pub(crate) fn answer(self, outcome: Outcome) {
         match self {
-            Self::Local { answer } => drop(answer.send(Ok(outcome))),
+            Self::Local { answer } => answer.send(Ok(outcome)),
             Self::Remote { connection, id } => connection.push_outcome(id, &outcome),
         }
     }
@@ -41,7 +42,7 @@ impl Responder {
     /// Tells that another node leads: the commands were certainly not executed.
     pub(crate) fn not_leader(self, error: ExecuteError, batch: Batch) {
         match self {
-            Self::Local { answer } => drop(answer.send(Err((error, batch)))),
+            Self::Local { answer } => answer.send(Err((error, batch))),
             Self::Remote { connection, id } => connection.push_outcome(id, &Err(error)),
         }
     }
