@@ -87,6 +87,9 @@ pub struct Overlay {
 #[derive(Clone, Debug)]
 struct Entry {
     key: Bytes,
+    slot: u16,
+    /// The number of the last savepoint that has its earlier state.
+    saved_in: Option<u64>,
     /// For a page, the position of a user's key in the same slot.
     anchor: Option<usize>,
     /// The version of a user's key in the source; 0 if it is absent.
@@ -108,8 +111,9 @@ struct Size {
 
 #[derive(Debug, Default)]
 struct Savepoint {
-    /// The earlier state of the entries that have changed since.
-    entries: BTreeMap<usize, Entry>,
+    number: u64,
+    /// The positions and the earlier state of the entries that have changed since.
+    entries: Vec<(usize, Entry)>,
     links: usize,
     events: usize,
     size: Size,
@@ -156,8 +160,10 @@ impl Overlay {
 
     /// Sets the savepoint.
     pub fn save(&mut self) {
+        self.savepoint.entries.clear();
         self.savepoint = Savepoint {
-            entries: BTreeMap::new(),
+            number: self.savepoint.number + 1,
+            entries: core::mem::take(&mut self.savepoint.entries),
             links: self.links.len(),
             events: self.events.len(),
             size: self.size,
@@ -186,7 +192,7 @@ impl Overlay {
 
     /// The keys that were first used, or written, since the savepoint.
     pub fn recent_keys(&self) -> impl Iterator<Item = Bytes> {
-        let entries = self.savepoint.entries.values();
+        let entries = self.savepoint.entries.iter().map(|(_, entry)| entry);
         let keys = entries.filter(|it| it.anchor.is_none());
         keys.map(|it| it.key.clone())
     }
@@ -267,7 +273,8 @@ impl Overlay {
         let date_ms = i64::try_from(self.date_ms).unwrap_or(i64::MAX);
         let now_ms = u64::try_from(time.count_at(date_ms)).unwrap_or(0);
         let clock = ClusterTime::new(now_ms.max(time.now_ms()), time.calendar_ahead_ms());
-        let clock = *self.clocks.entry(hash_slot(key)).or_insert(clock);
+        let slot = hash_slot(key);
+        let clock = *self.clocks.entry(slot).or_insert(clock);
         // The slot may have migrated since its first key was fetched.
         if let Some((meta, _)) = record.as_mut().filter(|_| self.sends_clocks) {
             meta.expires_ms = clock.adopt(meta.expires_ms, time);
@@ -278,6 +285,8 @@ impl Overlay {
         self.positions.insert(key.clone(), self.entries.len());
         self.entries.push(Entry {
             key,
+            slot,
+            saved_in: None,
             anchor,
             read_version,
             record,
@@ -290,9 +299,12 @@ impl Overlay {
 
     /// An entry that is about to change.
     fn change(&mut self, at: usize) -> &mut Entry {
-        let saved = self.savepoint.entries.entry(at);
-        saved.or_insert_with(|| self.entries[at].clone());
-        &mut self.entries[at]
+        let (entry, number) = (&mut self.entries[at], Some(self.savepoint.number));
+        if entry.saved_in != number {
+            self.savepoint.entries.push((at, entry.clone()));
+            entry.saved_in = number;
+        }
+        entry
     }
 }
 

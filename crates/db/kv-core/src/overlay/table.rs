@@ -22,8 +22,11 @@ use crate::value::{Kind, Meta};
 pub(super) struct OverlayTable<'o> {
     overlay: &'o mut Overlay,
     source: &'o mut dyn Source,
-    /// The positions of the users' keys that the command has used, by slot.
-    opened: BTreeSet<(u16, usize)>,
+    /// The position of the first user's key that the command has used. Most use no other, and
+    /// need neither a second search for it nor an allocation.
+    first: Option<usize>,
+    /// The positions of the others, by slot.
+    others: BTreeSet<(u16, usize)>,
     /// The clock that the command runs by. Each group counts its own time.
     time: ClusterTime,
     has_duration: bool,
@@ -37,7 +40,8 @@ impl<'o> OverlayTable<'o> {
             salt: overlay.prng.next_u64(),
             overlay,
             source,
-            opened: BTreeSet::new(),
+            first: None,
+            others: BTreeSet::new(),
             has_duration: false,
         }
     }
@@ -50,21 +54,26 @@ impl<'o> OverlayTable<'o> {
     ) -> Result<ClusterTime, Interrupt> {
         self.has_duration = has_duration;
         if let Some(key) = first_key.filter(|key| is_user_key(key)) {
-            self.open(key)?;
-            self.time = self.overlay.clocks[&hash_slot(key)];
+            let at = self.open(key)?;
+            self.time = self.overlay.clocks[&self.overlay.entries[at].slot];
         }
         Ok(self.time)
     }
 
     /// Fetches a user's key unless it is here, and adds it to the running unit.
     pub(super) fn open(&mut self, key: &[u8]) -> Result<usize, Interrupt> {
+        if let Some(at) = self.first.filter(|at| self.overlay.entries[*at].key == key) {
+            return Ok(at);
+        }
         let at = if let Some(at) = self.overlay.positions.get(key) {
             *at
         } else {
             let reply = self.read(&Overlay::fetch(key))?;
             self.overlay.insert(key, None, seen(reply)?)
         };
-        self.opened.insert((hash_slot(key), at));
+        if *self.first.get_or_insert(at) != at {
+            self.others.insert((self.overlay.entries[at].slot, at));
+        }
         let overlay = &mut *self.overlay;
         let unit = overlay.units.saturating_sub(1);
         match overlay.entries[at].unit {
@@ -84,9 +93,11 @@ impl<'o> OverlayTable<'o> {
 
     fn open_page(&mut self, page: &[u8], wants_record: bool) -> Result<usize, Interrupt> {
         let slot = hash_slot(page);
-        let owners = self.opened.range((slot, 0)..=(slot, usize::MAX));
-        let owners = owners.map(|(_, at)| *at);
-        let anchor = owners.clone().next().ok_or(Interrupt::Unsupported)?;
+        let first = (self.first).filter(|at| self.overlay.entries[*at].slot == slot);
+        let others = self.others.range((slot, 0)..=(slot, usize::MAX));
+        let owners = first.into_iter().chain(others.map(|(_, at)| *at));
+        // The lowest position. The others ascend.
+        let anchor = owners.clone().take(2).min().ok_or(Interrupt::Unsupported)?;
         if let Some(&at) = self.overlay.positions.get(page) {
             // The unit that fetched it may have been rolled back.
             if !self.overlay.entries[at].is_dirty {
