@@ -22,6 +22,9 @@ const VERSION: (&str, u32) = ("7.2.0", 0x00_07_02_00);
 /// The longest line that `redis.log` writes.
 const LOG_BYTES_MAX: usize = 1_024;
 
+/// The longest request or reply whose buffer the next `redis.call` reuses.
+const REUSED_BYTES_MAX: usize = 4 << 10;
+
 /// The database behind `redis.call`. Requests are RESP arrays of bulk strings.
 pub trait Host {
     /// Runs a request, and writes one reply, which may be an error.
@@ -44,6 +47,8 @@ pub(crate) struct Session {
     pub(crate) random: RefCell<Prng>,
     /// The functions of the library that is being loaded.
     pub(crate) registered: RefCell<Option<Vec<Registered>>>,
+    /// Empty buffers for the request and the reply of a call.
+    buffers: Cell<(BytesMut, BytesMut)>,
 }
 
 impl Session {
@@ -54,6 +59,7 @@ impl Session {
             json: Cell::default(),
             random: RefCell::new(Prng::from_seed(0)),
             registered: RefCell::default(),
+            buffers: Cell::default(),
         }
     }
 
@@ -76,7 +82,7 @@ pub(crate) fn register(module: &Module<'_>, session: &Rc<Session>) -> Result<()>
     }
     let shared = Rc::clone(session);
     module.add("acl_check_cmd", move |args| {
-        let request = request(args)?.map_err(raise)?;
+        let request = request(args, BytesMut::new())?.map_err(raise)?;
         let allows = shared.host.borrow_mut().allows(&request);
         allows.ok_or_else(|| raise("ERR Invalid command passed to redis.acl_check_cmd()"))
     })?;
@@ -155,27 +161,35 @@ pub(crate) fn register_random(module: &Module<'_>, session: &Rc<Session>) -> Res
 
 fn call(session: &Session, args: &Args<'_>) -> Result<resp::Value> {
     args.budget.check()?;
-    let request = match request(args)? {
+    let (buffer, mut reply) = session.buffers.take();
+    let mut request = match request(args, buffer)? {
         Ok(request) => request,
         Err(text) => return Ok(resp::Value::Error(text.into())),
     };
-    let mut reply = BytesMut::new();
     let mut out = Encoder::new(&mut reply, session.protocol.get());
     let called = session.host.borrow_mut().call(&request, &mut out);
     called.map_err(|reason| args.budget.abort(reason))?;
     args.budget.hold(reply.len())?;
-    let reply = ValueDecoder::new().decode(&mut reply).ok().flatten();
-    reply.ok_or_else(|| raise("ERR the command's reply is too large for a script"))
+    let is_reused = request.len().max(reply.len()) <= REUSED_BYTES_MAX;
+    let value = ValueDecoder::new().decode(&mut reply).ok().flatten();
+    if is_reused {
+        request.clear();
+        reply.clear();
+        session.buffers.set((request, reply));
+    }
+    value.ok_or_else(|| raise("ERR the command's reply is too large for a script"))
 }
 
-/// Encodes the arguments as a request, or gives the text of the error reply.
-fn request(args: &Args<'_>) -> Result<core::result::Result<BytesMut, &'static str>> {
+/// Encodes the arguments into an empty buffer, or gives the text of the error reply.
+fn request(
+    args: &Args<'_>,
+    mut request: BytesMut,
+) -> Result<core::result::Result<BytesMut, &'static str>> {
     if args.len() == 0 {
         return Ok(Err(
             "ERR Please specify at least one argument for this redis lib call",
         ));
     }
-    let mut request = BytesMut::with_capacity(128);
     let mut out = Encoder::new(&mut request, Protocol::Resp2);
     out.array(args.len());
     for value in &args.values {

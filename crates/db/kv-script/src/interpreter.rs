@@ -28,6 +28,13 @@ const COMPILED_MAX: usize = 512;
 /// The time for the top level of a library, as in Redis.
 const LOAD_TIME: Duration = Duration::from_millis(500);
 
+/// The growth of the heap from which [`Interpreter::collect_garbage`] collects. Less would not pay
+/// for marking the sandbox.
+const GARBAGE_BYTES_MIN: usize = 128 << 10;
+
+/// A larger heap is left to Lua's incremental collector, which makes no long pause.
+const COLLECTED_BYTES_MAX: usize = 4 << 20;
+
 /// The SHA-1 digest of some bytes, in lower-case hexadecimal.
 #[must_use]
 pub fn sha1_hex(bytes: &[u8]) -> String {
@@ -102,6 +109,8 @@ struct State {
     libraries: HashMap<Arc<str>, Vec<Registered>>,
     /// The functions in both maps.
     compiled: usize,
+    /// The smallest size of the heap between scripts since the last full collection.
+    live_bytes: usize,
 }
 
 impl core::fmt::Debug for Interpreter {
@@ -169,6 +178,27 @@ impl Interpreter {
         Ok(Library { name, functions })
     }
 
+    /// Frees the garbage of recent scripts, if there is enough. Returns the bytes that it freed.
+    ///
+    /// Call it when the thread would otherwise wait. Lua's own collector runs inside later scripts,
+    /// and delays their replies: with `BullMQ` it takes a sixth of the thread's time.
+    pub fn collect_garbage(&mut self) -> usize {
+        let Some(state) = &mut self.state else {
+            return 0;
+        };
+        let (lua, before) = (&state.sandbox.lua, state.sandbox.lua.used_memory());
+        state.live_bytes = state.live_bytes.min(before);
+        if before - state.live_bytes < GARBAGE_BYTES_MIN || before > COLLECTED_BYTES_MAX {
+            return 0;
+        }
+        if lua.gc_collect().is_err() {
+            self.state = None;
+            return before;
+        }
+        state.live_bytes = lua.used_memory();
+        before.saturating_sub(state.live_bytes)
+    }
+
     /// Runs `body` under the limits. The inner error is the text of an error reply.
     fn guarded<T>(
         &mut self,
@@ -200,8 +230,10 @@ impl Interpreter {
 
 impl State {
     fn new(budget: &Rc<Budget>, session: &Rc<Session>) -> mlua::Result<Self> {
+        let sandbox = Sandbox::new(Rc::clone(budget), Rc::clone(session))?;
         Ok(Self {
-            sandbox: Sandbox::new(Rc::clone(budget), Rc::clone(session))?,
+            live_bytes: sandbox.lua.used_memory(),
+            sandbox,
             scripts: HashMap::new(),
             libraries: HashMap::new(),
             compiled: 0,

@@ -140,6 +140,9 @@ pub(super) struct Host {
     pub(super) is_read_only: bool,
     /// Why the running script was aborted with [`Abort::Host`].
     pub(super) stop: Option<Stop>,
+    /// Buffers that the commands of a round reuse. The decoder is between requests.
+    batch: Batch,
+    decoder: Option<Decoder>,
 }
 
 impl Host {
@@ -153,6 +156,8 @@ impl Host {
             published_bytes: 0,
             is_read_only: false,
             stop: None,
+            batch: Batch::new(),
+            decoder: None,
         }
     }
 
@@ -198,7 +203,7 @@ impl Host {
         let spec = command.spec;
         Ok(match spec.handler {
             Handler::Write(write) => {
-                let mut batch = Batch::new();
+                let mut batch = core::mem::take(&mut self.batch);
                 let shape = write(request, &mut batch);
                 for (command, _) in batch.each() {
                     let reply = self.execute(&command)?;
@@ -206,6 +211,8 @@ impl Host {
                         write_reply(&reply, spec.name, shape, out);
                     }
                 }
+                batch.clear();
+                self.batch = batch;
                 shape.map(drop)
             }
             Handler::Read(read) => match read.commands(spec, request, Placement::AtData) {
@@ -348,12 +355,16 @@ impl Host {
 impl kv_script::Host for Host {
     fn call(&mut self, request: &[u8], reply: &mut Encoder<'_>) -> Result<(), Abort> {
         let qualified = self.qualified(request);
-        let mut decoder = Decoder::new(limits::REQUEST);
+        let mut decoder = (self.decoder.take()).unwrap_or_else(|| Decoder::new(limits::REQUEST));
         let ran = match decoder.decode(qualified.as_deref().unwrap_or(request)) {
-            Ok(Some(request)) if !request.is_empty() => match self.admit(&request) {
-                Ok(command) => self.run(command, &request, reply),
-                Err(error) => Ok(Err(error)),
-            },
+            Ok(Some(request)) if !request.is_empty() => {
+                let ran = match self.admit(&request) {
+                    Ok(command) => self.run(command, &request, reply),
+                    Err(error) => Ok(Err(error)),
+                };
+                self.decoder = Some(decoder);
+                ran
+            }
             _ => Ok(Err(CommandError::COMMAND_TOO_LARGE)),
         };
         match ran {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use kv_commands::{Control, Handler, Lookup};
 use kv_core::database::qualify;
 use kv_core::overlay::{Commit, Overlay};
@@ -132,7 +132,7 @@ impl Rounds {
     }
 
     /// Commits the round, and corrects the results of the jobs whose transaction failed.
-    fn commit(&self, database: &Database, ran: &mut [Attempt], reserved: &mut BTreeSet<Bytes>) {
+    fn commit(&mut self, database: &Database, ran: &mut [Attempt], reserved: &mut BTreeSet<Bytes>) {
         let mut commits = self.host.borrow_mut().end().commits(reserved);
         if let (job, Ok(outcome)) = &ran[0]
             && let Some(original) = job.with_tokens()
@@ -141,8 +141,10 @@ impl Rounds {
         }
         let committing = commits.into_iter().map(|it| commit(database, it));
         let unused: Vec<_> = reserved.iter().map(|key| &key[..]).collect();
-        let both = join(join_all(committing), database.release(&unused));
-        let (committed, ()) = self.runtime.block_on(both);
+        // It is polled last, so it runs while the transactions are being replicated.
+        let collecting = async { self.scripts.collect_garbage() };
+        let all = join3(join_all(committing), database.release(&unused), collecting);
+        let (committed, (), ()) = self.runtime.block_on(all);
         for (commit, verdict) in committed {
             let stop = match (verdict, &mut ran[0].1) {
                 (Ok(Some(reply)), Ok(outcome)) => {

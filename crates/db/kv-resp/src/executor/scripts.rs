@@ -47,6 +47,11 @@ impl Scripts {
         }
     }
 
+    /// See [`Interpreter::collect_garbage`].
+    pub(super) fn collect_garbage(&mut self) {
+        self.interpreter.collect_garbage();
+    }
+
     /// Runs a request of [`kv_commands::Control::Script`].
     pub(super) fn run(
         &mut self,

@@ -162,6 +162,23 @@ fn libraries_register_functions_and_cannot_call_while_they_load() {
 }
 
 #[test]
+fn garbage_is_collected_between_scripts_only_if_that_is_worthwhile_and_quick() {
+    let mut interpreter = interpreter(GENEROUS);
+    assert_eq!(interpreter.collect_garbage(), 0);
+    let mut freed_after = |bytes: usize| {
+        let source = format!("collectgarbage() return #(string.rep('x', {bytes}) .. 'y')");
+        let reply = eval(&mut interpreter, &source).unwrap();
+        assert_eq!(reply, format!(":{}\r\n", bytes + 1));
+        let freed = interpreter.collect_garbage();
+        assert_eq!(interpreter.collect_garbage(), 0);
+        freed
+    };
+    assert_eq!(freed_after(1_000), 0);
+    assert!(freed_after(200_000) >= 200_000);
+    assert_eq!(freed_after(4 << 20), 0);
+}
+
+#[test]
 fn json_objects_nest_as_deeply_as_arrays() {
     on_a_large_stack(|| {
         let mut interpreter = interpreter(GENEROUS);
