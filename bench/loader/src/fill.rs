@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Endpoint;
 
 use crate::calls::etcd;
-use crate::{Fill, System, key, summary, value};
+use crate::{Fill, System, key, random_value, summary, value};
 
 /// Commands that wait for their answer on one RESP connection.
 const PIPELINE: u64 = 256;
@@ -44,6 +44,15 @@ pub async fn run(args: &Fill) -> Result<()> {
     Ok(())
 }
 
+impl Fill {
+    fn value(&self, number: u64) -> Vec<u8> {
+        match self.random {
+            true => random_value(self.value_bytes, number),
+            false => value(self.value_bytes, number),
+        }
+    }
+}
+
 async fn fill_resp(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Result<()> {
     let mut stream = TcpStream::connect(&args.endpoint)
         .await
@@ -55,7 +64,7 @@ async fn fill_resp(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Resul
         let count = PIPELINE.min(range.end - next);
         request.clear();
         for number in next..next + count {
-            let (key, value) = (key(number), value(args.value_bytes, number + pass));
+            let (key, value) = (key(number), args.value(number + pass));
             request.extend_from_slice(format!("*3\r\n$3\r\nSET\r\n${}\r\n", key.len()).as_bytes());
             request.extend_from_slice(&key);
             request.extend_from_slice(format!("\r\n${}\r\n", value.len()).as_bytes());
@@ -85,7 +94,7 @@ async fn fill_etcd(args: &Fill, range: std::ops::Range<u64>, pass: u64) -> Resul
     while next < range.end {
         let count = TRANSACTION.min(range.end - next);
         let success = (next..next + count).map(|number| {
-            let value = value(args.value_bytes, number + pass).into();
+            let value = args.value(number + pass).into();
             let put = etcd::PutRequest {
                 key: key(number).into(),
                 value,

@@ -7,7 +7,7 @@
 //! in order with deep pipelines. `mix` reads and writes; `pairs` does so by turns on one connection; `steady` writes in an
 //! open loop over RESP; `txn` runs transactions; `sessions` shows what it costs that writes can be repeated; `watches`
 //! watches, and `events` measures how far a watch lags; `locks` takes and frees a lock; `failover` kills a leader and
-//! counts what succeeds in every moment around it. The result is one line of JSON.
+//! counts what succeeds in every moment around it; `ycsb` runs YCSB's core workloads. The result is one line of JSON.
 
 use anyhow::Result;
 use clap::{Parser, Subcommand, ValueEnum};
@@ -27,8 +27,9 @@ mod single;
 mod steady;
 mod transactions;
 mod watches;
+mod ycsb;
 
-use run::Work;
+use run::{Random, Work};
 
 /// Load generator for Kontiki and the systems it is compared with.
 #[derive(Debug, Parser)]
@@ -67,6 +68,8 @@ enum Command {
     Locks(Locks),
     /// Kill the leader of a Kontiki cluster, and see what goes on.
     Failover(failover::Failover),
+    /// Run a YCSB core workload on the keys that `fill` wrote.
+    Ycsb(ycsb::Args),
 }
 
 /// Whose protocol is spoken.
@@ -80,7 +83,7 @@ enum System {
     KontikiPipeline,
     /// `etcdserverpb.KV`.
     Etcd,
-    /// Redis's protocol; for `fill` only.
+    /// Redis's protocol; for `fill` and `ycsb` only.
     Resp,
 }
 
@@ -133,6 +136,9 @@ struct Fill {
     /// Go through all keys so many times.
     #[arg(long, default_value_t = 1)]
     passes: u64,
+    /// Pad values with random characters, so that they hardly compress.
+    #[arg(long)]
+    random: bool,
 }
 
 #[derive(clap::Args, Clone, Debug)]
@@ -267,6 +273,17 @@ fn value(bytes: usize, number: u64) -> Vec<u8> {
     value
 }
 
+/// A value with the same start as [`value`], padded with random printable characters.
+fn random_value(bytes: usize, number: u64) -> Vec<u8> {
+    let mut random = Random(number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut value = value(bytes, number);
+    for word in value.chunks_mut(8).skip(2) {
+        let characters = random.next().to_le_bytes().map(|byte| b'0' + byte % 64);
+        word.copy_from_slice(&characters[..word.len()]);
+    }
+    value
+}
+
 /// What was done, and how long it took.
 fn summary(operations: u64, errors: u64, seconds: f64, latency: &Histogram<u64>) -> Value {
     let us = |quantile: f64| latency.value_at_quantile(quantile);
@@ -298,5 +315,6 @@ async fn main() -> Result<()> {
         Command::Listing(args) => listing::run(args).await,
         Command::Locks(args) => locks::run(args).await,
         Command::Failover(args) => failover::run(args).await,
+        Command::Ycsb(args) => tokio::task::spawn_blocking(move || ycsb::run(args)).await?,
     }
 }

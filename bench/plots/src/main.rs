@@ -1,10 +1,11 @@
-//! Draws what benchmarks found: `plots failover` or `plots growth`.
+//! Draws what benchmarks found: `plots failover`, `plots growth` or `plots latency`.
 //!
 //! Reads a list of panels as JSON from standard input and writes an SVG to standard output. A
 //! program of its own, so that no other build has to compile what draws.
 
 mod failover;
 mod growth;
+mod latency;
 
 use std::{env, io};
 
@@ -17,6 +18,7 @@ use plotters::style::{RGBColor, WHITE};
 const WIDTH: u32 = 880;
 const BLUE: RGBColor = RGBColor(31, 119, 180);
 const ORANGE: RGBColor = RGBColor(214, 90, 20);
+const GREEN: RGBColor = RGBColor(44, 140, 70);
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
@@ -28,9 +30,18 @@ fn main() -> Result<()> {
         }
         Some("growth") => {
             let panels: Vec<_> = serde_json::from_reader(io::stdin())?;
-            print(&panels, 3, growth::HEIGHT, growth::Panel::draw)
+            print(
+                &panels,
+                panels.len().max(1),
+                growth::HEIGHT,
+                growth::Panel::draw,
+            )
         }
-        _ => bail!("what to draw: failover or growth"),
+        Some("latency") => {
+            let panels: Vec<_> = serde_json::from_reader(io::stdin())?;
+            print(&panels, 2, latency::HEIGHT, latency::Panel::draw)
+        }
+        _ => bail!("what to draw: failover, growth or latency"),
     }
 }
 
