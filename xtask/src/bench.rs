@@ -35,20 +35,23 @@ mod plot;
 mod process;
 mod program;
 mod queues;
-mod redis_cluster;
 pub(crate) mod report;
-mod restart;
+mod rows;
 mod shard;
 mod summary;
 mod systems;
+mod valkey_cluster;
+mod ycsb;
 
 /// Which benchmark.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Bench {
     /// Every ratio of the summary in docs/benchmarks.md; fails if one has dropped by over 15 %.
     All,
-    /// The database beside Redis, Valkey and etcd.
+    /// The database beside Valkey and etcd.
     Kv,
+    /// YCSB's workloads A, B, C and F beside Valkey and etcd: throughput against p99 latency.
+    Ycsb,
     /// Prefix listings, KEYS and DBSIZE on many keys, and what they cost writers.
     Listing,
     /// Two job queues beside Valkey; installs the frameworks as `compat` does.
@@ -96,18 +99,19 @@ pub(crate) struct BenchArgs {
     /// Of `all`: only these benchmarks.
     #[arg(long, value_enum, value_delimiter = ',')]
     benches: Vec<Bench>,
-    /// Of `all`: write the measured ratios into the summary instead of failing on a drop.
+    /// Of `all`: write the measured ratios into the summary instead of failing on a drop. Of `kv`
+    /// with the rows `resp` and `puts`: write its ratios there too.
     #[arg(long, conflicts_with = "dry")]
     update: bool,
     /// Of `kv`: also measure this other `kontiki` binary in every round, and compare the two.
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
-    /// Of `listing`: so many keys.
+    /// Of `listing` and `kv --rows scale`: the number of keys.
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
     keys: u64,
-    /// Of `kv`: only these rows.
+    /// Of `kv`, `shard` and `geo`: only these rows. Their sections are written if they are complete.
     #[arg(long, value_enum, value_delimiter = ',')]
-    rows: Vec<kv::Rows>,
+    rows: Vec<rows::Rows>,
     /// Only these systems.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<systems::System>,
@@ -117,16 +121,13 @@ pub(crate) struct BenchArgs {
     /// Of `kmeans`: only the measurements whose name contains one of these. Needs `--dry`.
     #[arg(long, value_delimiter = ',', requires = "dry")]
     shapes: Vec<String>,
-    /// Leave out the row that restarts a cluster with a log of 1 GB.
-    #[arg(long)]
-    no_restart: bool,
     /// Of `lsp`: only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     part: Vec<lsp::Part>,
     /// Of `lsp` and `geo`: keep what earlier runs have measured, and isn't measured again.
     #[arg(long)]
     resume: bool,
-    /// Of `geo`: only these lease policies.
+    /// Of `geo --rows leases`: only these lease policies.
     #[arg(long, value_enum, value_delimiter = ',')]
     policy: Vec<geo::Policy>,
     /// Of `geo-store`: only the comparison with Valkey.
@@ -135,9 +136,9 @@ pub(crate) struct BenchArgs {
     /// Of `mud`: so many players.
     #[arg(long, default_value_t = 5_000)]
     players: u64,
-    /// Of `mud`: play for so many seconds.
-    #[arg(long, default_value_t = 20)]
-    seconds: u64,
+    /// The duration of each load of `kv` (3), `ycsb` (3), `mud` (20) and `shard` (40).
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    seconds: Option<u64>,
     /// Of `mud`: without Evennia.
     #[arg(long)]
     alone: bool,
@@ -151,21 +152,23 @@ pub(crate) fn run(args: &BenchArgs) -> Result<()> {
     if args.rounds == 0 {
         bail!("--rounds must be at least 1");
     }
+    args.check_rows()?;
     let tables = match args.bench {
         Bench::All => return all::run(args),
         Bench::Kv => kv::run(args)?,
+        Bench::Ycsb => ycsb::run(args)?,
         Bench::Listing => vec![listing::run(args)?],
         Bench::Queues => vec![queues::run(args)?],
         Bench::Mapreduce => mapreduce::run(args)?,
         Bench::Raft => vec![cores::run(args)?],
         Bench::Lsp => vec![lsp::run(args)?],
-        Bench::Geo => vec![geo::run(args)?],
+        Bench::Geo => geo::run(args)?,
         Bench::Kmeans => vec![kmeans::run(args)?],
         Bench::Miner => vec![miner::run(args)?],
         Bench::Actors => vec![actors::run(args)?],
         Bench::GeoStore => geo_store::run(args)?,
         Bench::Mud => vec![mud::run(args)?],
-        Bench::Shard => vec![shard::run(args)?],
+        Bench::Shard => shard::run(args)?,
         Bench::Market => vec![market::run(args)?],
         Bench::Console => vec![console::run(args)?],
     };

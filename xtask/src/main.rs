@@ -57,7 +57,7 @@ enum Command {
     Chaos(chaos::ChaosArgs),
     /// Run a system in the deterministic simulator.
     Sim(suite::SimArgs),
-    /// Compare with Redis, etcd and other consensus cores; writes docs/benchmarks.md.
+    /// Compare with Valkey, etcd and other consensus cores; writes docs/benchmarks.md.
     Bench(bench::BenchArgs),
     /// Run Celery, Sidekiq, `BullMQ` and other Redis applications while the leader is killed.
     Compat(compat::CompatArgs),

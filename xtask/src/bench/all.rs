@@ -100,7 +100,13 @@ fn measure_of(bench: Bench) -> Option<Measure> {
         Bench::GeoStore => geo_store::headlines,
         Bench::Actors => |args| Ok(actors::run(args)?.rows),
         Bench::Market => market::headlines,
-        Bench::All | Bench::Console | Bench::Listing | Bench::Geo | Bench::Mud | Bench::Shard => {
+        Bench::All
+        | Bench::Console
+        | Bench::Listing
+        | Bench::Geo
+        | Bench::Mud
+        | Bench::Shard
+        | Bench::Ycsb => {
             return None;
         }
     })

@@ -82,7 +82,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     programs.fill(&["--system", "resp", "--endpoint", &endpoint, "--keys", &keys])?;
 
     let tools = Tools::new(programs.loader);
-    let load = || tools.redis_benchmark(&pids, port, &LOAD, None);
+    let load = || tools.redis_benchmark(&pids, port, &LOAD);
     let mut turns: [Turns; 3] = Default::default();
     for round in 0..args.rounds * TURNS {
         // A fixed order could coincide with the period of checkpoints.

@@ -15,6 +15,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::bench::report::Table;
+use crate::bench::rows::Rows;
 use crate::bench::{self, BenchArgs};
 use crate::sh;
 
@@ -81,9 +82,6 @@ struct Measured {
     /// Writes a second of [`MIXED_CLIENTS`], with the nearest majority 30 ms away.
     mixed_writes: f64,
     failover: Failover,
-    /// Of real processes only.
-    #[serde(default)]
-    readers: Vec<readers::Region>,
 }
 
 /// Latencies at a leader whose nearest majority is so far away.
@@ -130,14 +128,32 @@ struct Panel<'a> {
     failover: &'a Failover,
 }
 
-pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
-    let chosen = |policy: &Policy| args.policy.is_empty() || args.policy.contains(policy);
+pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
+    let can_link = cluster::can_link();
+    let mut tables = Vec::new();
+    if args.wants(Rows::Leases) {
+        tables.push(leases(args, can_link)?);
+    }
+    if args.wants(Rows::Readers) && can_link {
+        let policies = [Policy::Everywhere, Policy::Log];
+        let measured = measure(&policies, |cluster| cluster.measure_readers(args.quick))?;
+        tables.push(readers::table(args, &measured[0], &measured[1])?);
+    }
+    Ok(tables)
+}
+
+/// Latency at the leader, and failover.
+fn leases(args: &BenchArgs, can_link: bool) -> Result<Table> {
+    let chosen = |policy: &Policy| match args.policy.is_empty() {
+        // It has a section of its own.
+        true => *policy != Policy::Everywhere,
+        false => args.policy.contains(policy),
+    };
     let policies: Vec<Policy> = Policy::ALL.into_iter().filter(chosen).collect();
     let simulated = simulate()?;
-    let mut measured = if cluster::can_link() {
-        measure(&policies, args.quick)?
-    } else {
-        Vec::new()
+    let mut measured = match can_link {
+        true => measure(&policies, |cluster| cluster.measure(args.quick))?,
+        false => Vec::new(),
     };
     let directory = bench::directory()?;
     if args.resume {
@@ -146,14 +162,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     for (name, results) in [("geo-real", &measured), ("geo-simulated", &simulated)] {
         let path = directory.join(format!("{name}.json"));
         fs::write(&path, serde_json::to_string(results)? + "\n")?;
-        let images = if args.dry {
-            directory.clone()
-        } else {
-            sh::root().join("docs/images")
-        };
         if !results.is_empty() {
-            draw(results, &images, name)?;
-            readers::draw(results, &images)?;
+            draw(results, &bench::plot::images(args.dry)?, name)?;
         }
     }
     Ok(table::table(args, &measured, &simulated))
@@ -203,7 +213,8 @@ fn simulate() -> Result<Vec<Measured>> {
         .collect()
 }
 
-fn measure(policies: &[Policy], quick: bool) -> Result<Vec<Measured>> {
+/// Starts a cluster with each policy in turn, and measures it.
+fn measure<T>(policies: &[Policy], of: impl Fn(&mut Cluster<'_>) -> Result<T>) -> Result<Vec<T>> {
     let link = bench::build_peer("link")?;
     let loader = bench::build_peer("loader")?;
     let kontiki = bench::build_kontiki()?;
@@ -213,7 +224,7 @@ fn measure(policies: &[Policy], quick: bool) -> Result<Vec<Measured>> {
         eprintln!("{}", policy.name());
         let mut cluster = Cluster::start(&regions, &kontiki, &loader, *policy)
             .with_context(|| format!("a cluster with leases: {}", policy.name()))?;
-        measured.push(cluster.measure(quick).context(policy.name())?);
+        measured.push(of(&mut cluster).context(policy.name())?);
     }
     regions.part()?;
     Ok(measured)

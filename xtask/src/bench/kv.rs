@@ -1,25 +1,28 @@
-//! The database beside Redis, Valkey and etcd.
+//! The database beside Valkey and etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use clap::ValueEnum;
+use anyhow::{Context as _, Result, ensure};
 
-use crate::bench::BenchArgs;
-use crate::bench::measure::{RedisLoad, Sample, Tools};
-use crate::bench::process::resident_bytes;
+use crate::bench::measure::{Sample, Tools};
+use crate::bench::process::{wait_until, wait_until_idle};
 use crate::bench::report::{Row, Table};
-use crate::bench::restart;
+use crate::bench::rows::Rows;
 use crate::bench::systems::{Programs, Running, System};
+use crate::bench::{Bench, BenchArgs, summary};
 use crate::sh;
 
 mod collections;
 mod promises;
+mod resp;
+mod scale;
 mod table;
 
 use collections::Work;
 use promises::Promises;
+use resp::{Route, Test};
 
 const KEYS: u64 = 1_000_000;
 const VALUE_BYTES: u32 = 64;
@@ -29,39 +32,34 @@ const GRPC_CLIENTS: u32 = 256;
 /// Both Kontiki and etcd do most with few connections.
 const GRPC_CONNECTIONS: u32 = 4;
 
-/// Rows that are measured together.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(crate) enum Rows {
-    /// SET and GET beside Redis, also over TLS.
-    Redis,
-    /// Puts through gRPC beside etcd.
-    Puts,
-    /// Transactions beside etcd.
-    Transactions,
-    /// A lock that is taken and freed, beside etcd.
-    Locks,
-    /// What it costs that a put can be repeated.
-    Sessions,
-    /// How far a watch of all keys lags.
-    Watch,
-    /// Backups, and writes meanwhile.
-    Backup,
-    /// Lists, sets, hashes, sorted sets, streams and a script, beside Valkey.
-    Collections,
-    /// The memory of small hashes and of a large sorted set, beside Valkey.
-    Memory,
-}
+/// The duration of one load, unless `--seconds` says otherwise.
+const SECONDS: u64 = 3;
+
+/// The loads on Kontiki whose ratios are in the summary.
+const HEADLINES: [(System, Load); 5] = [
+    (
+        System::Kontiki3,
+        Load::Resp(Test::SetPipelined, Route::Leader),
+    ),
+    (
+        System::Sharded,
+        Load::Resp(Test::SetPipelined, Route::Leader),
+    ),
+    (
+        System::Kontiki1,
+        Load::Resp(Test::SetPipelined, Route::Leader),
+    ),
+    (
+        System::Kontiki3,
+        Load::Resp(Test::GetPipelined, Route::Leader),
+    ),
+    (System::Kontiki3, Load::GrpcPut),
+];
 
 /// What is measured on a system.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Load {
-    Get,
-    GetPipelined,
-    Set,
-    SetPipelined,
-    /// Pipelined, over TLS.
-    GetEncrypted,
-    SetEncrypted,
+    Resp(Test, Route),
     /// A write and a read of the same key by turns, on one connection.
     Pairs,
     GrpcPut,
@@ -76,41 +74,27 @@ enum Load {
 }
 
 impl Load {
-    const RESP: [Self; 5] = [
-        Self::Get,
-        Self::GetPipelined,
-        Self::Set,
-        Self::SetPipelined,
-        Self::Pairs,
-    ];
-
-    const ENCRYPTED: [Self; 2] = [Self::GetEncrypted, Self::SetEncrypted];
-
     const GRPC: [Self; 3] = [Self::GrpcPut, Self::GrpcPipeline, Self::GrpcBatch];
 
     const PROMISED: [Self; 3] = [Self::Transaction, Self::TransactionPipeline, Self::Lock];
 
+    /// The loads of a system, in the order in which they run.
     fn of(system: System) -> Vec<Self> {
-        let mut loads = match system {
-            System::Redis => [&Self::RESP[..], &Self::ENCRYPTED].concat(),
-            System::Valkey => Vec::new(),
-            System::Etcd3 => vec![Self::GrpcPut, Self::Transaction, Self::Lock],
-            System::Kontiki1 => [&Self::RESP[..], &Self::ENCRYPTED].concat(),
-            System::Kontiki3 => [&Self::RESP[..], &Self::GRPC, &Self::PROMISED].concat(),
-        };
+        let mut loads = resp::loads(system);
+        match system {
+            System::Etcd3 => loads.extend([Self::GrpcPut, Self::Transaction, Self::Lock]),
+            System::Kontiki3 => loads.extend([Self::GRPC, Self::PROMISED].concat()),
+            System::Kontiki1 | System::Sharded | System::Valkey => {}
+        }
         loads.extend(Work::of(system).into_iter().map(Self::Collection));
+        // The lease policy changes once, after everything that needs the default.
+        loads.sort_by_key(|load| load.uses_read_leases(system));
         loads
     }
 
     const fn rows(self) -> Rows {
         match self {
-            Self::Get
-            | Self::GetPipelined
-            | Self::Set
-            | Self::SetPipelined
-            | Self::GetEncrypted
-            | Self::SetEncrypted
-            | Self::Pairs => Rows::Redis,
+            Self::Resp(..) | Self::Pairs => Rows::Resp,
             Self::GrpcPut | Self::GrpcPipeline | Self::GrpcBatch => Rows::Puts,
             Self::Transaction | Self::TransactionPipeline => Rows::Transactions,
             Self::Lock => Rows::Locks,
@@ -118,42 +102,35 @@ impl Load {
         }
     }
 
-    /// About five seconds of work for Redis.
-    fn redis(self, quick: bool) -> Option<RedisLoad> {
-        let (command, pipeline, requests) = match self {
-            Self::Get => ("get", 1, 400_000),
-            Self::GetPipelined | Self::GetEncrypted => ("get", PIPELINE, 2_500_000),
-            Self::Set => ("set", 1, 200_000),
-            Self::SetPipelined | Self::SetEncrypted => ("set", PIPELINE, 1_500_000),
-            _ => return None,
-        };
-        let requests = if quick { requests / 5 } else { requests };
-        let (clients, keys, value_bytes) = (CLIENTS, KEYS, VALUE_BYTES);
-        Some(RedisLoad {
-            command,
-            clients,
-            pipeline,
-            requests,
-            keys,
-            value_bytes,
-        })
+    fn uses_read_leases(self, system: System) -> bool {
+        matches!(self, Self::Resp(test, route) if test.uses_read_leases(system, route))
     }
 }
 
-/// Everything that was measured.
+/// Everything that was measured in rounds.
 #[derive(Debug, Default)]
 struct Results {
     samples: BTreeMap<(System, Load), Vec<Sample>>,
-    memory: BTreeMap<System, u64>,
-    restart_seconds: Option<f64>,
-    restart_log_bytes: u64,
     /// What was spoken over TLS: the same with all systems, or nothing is compared.
     ciphers: BTreeSet<String>,
     promises: Promises,
 }
 
-fn wants(args: &BenchArgs, rows: Rows) -> bool {
-    args.rows.is_empty() || args.rows.contains(&rows)
+impl Results {
+    /// The rows of [`HEADLINES`].
+    fn headlines(&self, args: &BenchArgs) -> Vec<Row> {
+        let samples = self.samples.clone().into_iter();
+        let samples = samples.filter(|(key, _)| !key.0.is_kontiki() || HEADLINES.contains(key));
+        let results = Self {
+            samples: samples.collect(),
+            ..Self::default()
+        };
+        [
+            resp::table(args, &results).rows,
+            table::puts(args, &results).rows,
+        ]
+        .concat()
+    }
 }
 
 /// Returns true if a system has wanted rows that are measured in every round.
@@ -161,7 +138,14 @@ fn has_rounds(args: &BenchArgs, system: System) -> bool {
     let loads = Load::of(system).into_iter().map(Load::rows);
     let extra = [Rows::Sessions, Rows::Watch, Rows::Backup].into_iter();
     let extra = extra.filter(|_| system == System::Kontiki3);
-    loads.chain(extra).any(|rows| wants(args, rows))
+    loads.chain(extra).any(|rows| args.wants(rows))
+}
+
+/// Returns true if a system has wanted rows.
+fn is_needed(args: &BenchArgs, system: System) -> bool {
+    has_rounds(args, system)
+        || args.wants(Rows::Scale) && system != System::Sharded
+        || args.wants(Rows::Memory) && matches!(system, System::Kontiki1 | System::Valkey)
 }
 
 /// The tables that were measured as a whole. Others are only shown.
@@ -171,58 +155,42 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
         args.baseline.as_ref().is_none_or(is_runnable),
         "--baseline must name a kontiki binary"
     );
+    let chosen = |system: &System| args.only.is_empty() || args.only.contains(system);
+    let mut systems = System::ALL.to_vec();
+    systems.retain(|system| is_needed(args, *system));
+    let needed = systems.len();
+    systems.retain(|system| chosen(system) && system.is_available());
+    let is_complete =
+        |rows: &[Rows]| systems.len() == needed && rows.iter().all(|it| args.wants(*it));
+    ensure!(
+        !args.update || is_complete(&[Rows::Resp, Rows::Puts]),
+        "--update needs the rows `resp` and `puts` of all systems"
+    );
     let programs = Programs::build()?;
-    let chosen = |system: &System| {
-        let has_memory = matches!(system, System::Kontiki1 | System::Valkey);
-        (args.only.is_empty() || args.only.contains(system))
-            && (has_rounds(args, *system) || has_memory && wants(args, Rows::Memory))
-    };
-    let mut systems: Vec<System> = System::ALL.into_iter().filter(chosen).collect();
-    let wanted = systems.len();
-    systems.retain(|system| system.is_available());
-    let everybody = args.only.is_empty() && systems.len() == wanted;
-    let mut results = rounds(&programs, &systems, args)?;
-    if systems.contains(&System::Kontiki3) && !args.no_restart && wants(args, Rows::Redis) {
-        // A failure here must not cost the figures that took minutes.
-        match restart::run(&programs, args.quick) {
-            Ok(restarted) => {
-                results.restart_seconds = Some(restarted.seconds);
-                results.restart_log_bytes = restarted.log_bytes;
-            }
-            Err(error) => eprintln!("warning: no row for the restart: {error:#}"),
-        }
+    let results = rounds(&programs, &systems, args)?;
+    let mut tables = vec![
+        (resp::table(args, &results), &[Rows::Resp][..]),
+        (table::puts(args, &results), &[Rows::Puts]),
+        (promises::table(args, &results), &promises::ROWS),
+        (collections::table(args, &results), &[Rows::Collections]),
+    ];
+    if args.wants(Rows::Scale) {
+        tables.push((scale::run(&programs, &systems, args)?, &[Rows::Scale]));
     }
-    let memory = match wants(args, Rows::Memory) {
-        true => collections::memory(&programs, &systems, args)?,
-        false => Table::default(),
-    };
-    let mut tables = Vec::new();
-    for (table, rows, everything) in [
-        (
-            table::table(args, &results),
-            &table::ROWS[..],
-            everybody && !args.no_restart,
-        ),
-        (
-            promises::table(args, &results),
-            &promises::ROWS[..],
-            everybody,
-        ),
-        (
-            collections::table(args, &results),
-            &[Rows::Collections],
-            everybody,
-        ),
-        (memory, &[Rows::Memory], everybody),
-    ] {
-        if everything && rows.iter().all(|rows| wants(args, *rows)) {
-            tables.push(table);
-        } else if !table.rows.is_empty() {
-            print!("{}", table.markdown());
-            eprintln!("not written: only some of this section's rows were measured");
-        }
+    if args.wants(Rows::Memory) {
+        let memory = collections::memory(&programs, &systems, args)?;
+        tables.push((memory, &[Rows::Memory]));
     }
-    Ok(tables)
+    if args.update {
+        let path = sh::root().join("docs/benchmarks.md");
+        let old = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+        fs::write(
+            &path,
+            summary::replace(&old, Bench::Kv, &results.headlines(args))?,
+        )?;
+    }
+    let keep = |(table, rows): (Table, _)| table.if_complete(is_complete(rows));
+    Ok(tables.into_iter().filter_map(keep).collect())
 }
 
 /// Measures the systems in turn. Prints the comparison with the baseline, if there is one.
@@ -236,7 +204,7 @@ fn rounds(programs: &Programs, systems: &[System], args: &BenchArgs) -> Result<R
     for round in 1..=args.rounds {
         for &system in systems.iter().filter(|it| has_rounds(args, **it)) {
             let mut turns = vec![("", programs, &mut results)];
-            if let (Some(baseline), System::Kontiki1 | System::Kontiki3) = (&baseline, system) {
+            if let Some(baseline) = baseline.as_ref().filter(|_| system.is_kontiki()) {
                 // Neither binary always runs first.
                 turns.insert(round % 2, (", baseline", baseline, &mut of_baseline));
             }
@@ -256,33 +224,29 @@ fn rounds(programs: &Programs, systems: &[System], args: &BenchArgs) -> Result<R
 
 /// The rows of the summary.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
-    use Load::{GetPipelined, GrpcPut, SetPipelined};
-
     let programs = Programs::build()?;
     let tools = Tools::new(programs.loader.clone());
-    let mut systems = vec![
-        (System::Redis, &[GetPipelined, SetPipelined][..]),
-        (System::Kontiki3, &[GetPipelined, SetPipelined, GrpcPut]),
-        (System::Kontiki1, &[SetPipelined]),
-        (System::Etcd3, &[GrpcPut]),
-    ];
-    systems.retain(|(system, _)| system.is_available());
+    let systems: Vec<System> = System::ALL
+        .into_iter()
+        .filter(|it| it.is_available())
+        .collect();
     let mut results = Results::default();
     for _ in 0..args.rounds {
-        for &(system, loads) in &systems {
+        for &system in &systems {
+            eprintln!("{}", system.name());
+            let is_headline = |load: &Load| match system {
+                System::Valkey | System::Etcd3 => HEADLINES.iter().any(|it| it.1 == *load),
+                _ => HEADLINES.contains(&(system, *load)),
+            };
             let running = programs.start(system).context(system.name())?;
-            if system != System::Etcd3 {
-                fill(&programs, &running)?;
-            }
-            for &load in loads {
-                let sample = measure(&tools, &running, load, args.quick)?;
-                eprintln!("  {}, {load:?}: {:.0}/s", system.name(), sample.per_second);
+            fill(&programs, &running)?;
+            for load in Load::of(system).into_iter().filter(is_headline) {
                 let samples = results.samples.entry((system, load)).or_default();
-                samples.push(sample);
+                samples.push(measure(&tools, &running, load, args)?);
             }
         }
     }
-    Ok(table::table(args, &results).rows)
+    Ok(results.headlines(args))
 }
 
 /// Starts a system, runs every load on it, kills it.
@@ -294,18 +258,9 @@ fn session(
     results: &mut Results,
 ) -> Result<()> {
     let running = programs.start(system)?;
-    let first = !results.memory.contains_key(&system);
-    let has_memory = wants(args, Rows::Redis) || wants(args, Rows::Puts);
-    let needs_keys = |rows: &Rows| !matches!(rows, Rows::Collections | Rows::Memory);
-    let needs_keys = args.rows.is_empty() || args.rows.iter().any(needs_keys);
-    if system != System::Etcd3 && needs_keys {
+    let needs_keys = |rows: &Rows| !matches!(rows, Rows::Collections | Rows::Memory | Rows::Scale);
+    if args.rows.is_empty() || args.rows.iter().any(needs_keys) {
         fill(programs, &running)?;
-        if has_memory {
-            results
-                .memory
-                .entry(system)
-                .or_insert_with(|| resident_bytes(&running.pids()));
-        }
     }
     if let Some(encrypted) = &running.encrypted {
         results.ciphers.insert(encrypted.cipher()?);
@@ -318,73 +273,64 @@ fn session(
     if system == System::Kontiki3 {
         results.promises.measure(programs, &running, args)?;
     }
-    let loads = Load::of(system).into_iter();
-    for load in loads.filter(|load| wants(args, load.rows())) {
-        let sample = measure(tools, &running, load, args.quick)?;
-        eprintln!(
-            "  {load:?}: {:.0}/s, p50 {:.0} us, p99 {:.0} us, {:.2} us CPU, {} fsyncs/op",
-            sample.per_second,
-            sample.p50_us,
-            sample.p99_us,
-            sample.cpu_us,
-            sample
-                .fsyncs
-                .map_or_else(|| "?".to_owned(), |fsyncs| format!("{fsyncs:.4}")),
-        );
-        results
-            .samples
-            .entry((system, load))
-            .or_default()
-            .push(sample);
-    }
-    if system == System::Etcd3 && first && has_memory {
-        // Once, as it takes a while, and anew: etcd is faster without a million keys, and what was measured
-        // has left its history.
-        drop(running);
-        let running = programs.start(system)?;
-        fill(programs, &running)?;
-        results
-            .memory
-            .insert(system, resident_bytes(&running.pids()));
+    let mut has_read_leases = false;
+    for load in Load::of(system)
+        .into_iter()
+        .filter(|it| args.wants(it.rows()))
+    {
+        if load.uses_read_leases(system) && !has_read_leases {
+            grant_read_leases(programs, &running)?;
+            has_read_leases = true;
+        }
+        let samples = results.samples.entry((system, load)).or_default();
+        samples.push(measure(tools, &running, load, args)?);
     }
     Ok(())
 }
 
+/// Writes all keys, except to etcd, which is faster without them.
 fn fill(programs: &Programs, running: &Running) -> Result<()> {
-    let keys = KEYS.to_string();
-    match (running.resp_port, &running.grpc) {
-        (Some(port), _) => {
-            let endpoint = format!("127.0.0.1:{port}");
-            programs.fill(&["--system", "resp", "--endpoint", &endpoint, "--keys", &keys])
-        }
-        (None, Some(grpc)) => {
-            programs.fill(&["--system", "etcd", "--endpoint", grpc, "--keys", &keys])
-        }
-        (None, None) => bail!("the system has no listener"),
+    if running.system != System::Etcd3 {
+        programs.fill_random(running, KEYS, VALUE_BYTES)?;
+        wait_until_idle(&running.pids());
     }
+    Ok(())
 }
 
-fn measure(tools: &Tools, running: &Running, load: Load, quick: bool) -> Result<Sample> {
-    if let Load::Collection(work) = load {
-        return work.measure(tools, running, quick);
-    }
-    if let Some(redis) = load.redis(quick) {
-        let pids = running.pids();
-        if Load::ENCRYPTED.contains(&load) {
-            let listener = running.encrypted.as_ref().context("it speaks TLS")?;
-            return tools.redis_benchmark(&pids, listener.port, &redis, Some(&listener.authority));
+/// Sets the policy `everywhere`, and waits until every node has a read lease.
+fn grant_read_leases(programs: &Programs, running: &Running) -> Result<()> {
+    programs.client(running, &["cluster", "lease", "set", "everywhere"])?;
+    wait_until("the read leases", || {
+        let status = programs.kontiki_status(&running.nodes)?;
+        let nodes = status["nodes"]
+            .as_array()
+            .context("a status lists the nodes")?;
+        Ok(nodes.iter().all(|node| node["has_lease"] == true))
+    })
+}
+
+fn measure(tools: &Tools, running: &Running, load: Load, args: &BenchArgs) -> Result<Sample> {
+    let seconds = args.seconds_or(SECONDS);
+    let sample = match load {
+        Load::Collection(work) => work.measure(tools, running, args.quick)?,
+        Load::Resp(test, route) => test.measure(tools, running, route, seconds)?,
+        _ => {
+            let words = format!("{} --seconds {seconds}", loader_words(running, load)?);
+            tools.load(&running.pids(), &words)?
         }
-        let port = running.resp_port.context("the system speaks RESP")?;
-        return tools.redis_benchmark(&pids, port, &redis, None);
-    }
-    let seconds = if quick { 2 } else { 8 };
+    };
+    eprintln!(
+        "  {load:?}: {:.0}/s, p50 {:.0} us, p99 {:.0} us, {:.2} us CPU",
+        sample.per_second, sample.p50_us, sample.p99_us, sample.cpu_us
+    );
+    Ok(sample)
+}
+
+fn loader_words(running: &Running, load: Load) -> Result<String> {
+    let data = format!("--keys {KEYS} --value-bytes {VALUE_BYTES}");
     if load == Load::Pairs {
         let port = running.resp_port.context("the system speaks RESP")?;
-        let words = format!(
-            "pairs --endpoint 127.0.0.1:{port} --keys {KEYS} --value-bytes {VALUE_BYTES} \
-             --seconds {seconds}"
-        );
-        return load_with(tools, running, &words);
+        return Ok(format!("pairs --endpoint 127.0.0.1:{port} {data}"));
     }
     let system = match (running.system, load) {
         (System::Etcd3, _) => "etcd",
@@ -393,23 +339,13 @@ fn measure(tools: &Tools, running: &Running, load: Load, quick: bool) -> Result<
         _ => "kontiki",
     };
     let grpc = running.grpc.as_deref().context("the system speaks gRPC")?;
-    if load == Load::Lock {
-        let words = format!("locks --system {system} --endpoint {grpc} --seconds {seconds}");
-        return load_with(tools, running, &words);
-    }
     let what = match load {
+        Load::Lock => return Ok(format!("locks --system {system} --endpoint {grpc}")),
         Load::Transaction | Load::TransactionPipeline => "txn",
         _ => "put",
     };
-    let words = format!(
+    Ok(format!(
         "{what} --system {system} --endpoints {grpc} --clients {GRPC_CLIENTS} \
-         --connections {GRPC_CONNECTIONS} --keys {KEYS} \
-         --value-bytes {VALUE_BYTES} --seconds {seconds}"
-    );
-    load_with(tools, running, &words)
-}
-
-fn load_with(tools: &Tools, running: &Running, words: &str) -> Result<Sample> {
-    let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
-    tools.load(&running.pids(), &words)
+         --connections {GRPC_CONNECTIONS} {data}"
+    ))
 }

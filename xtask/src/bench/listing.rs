@@ -147,7 +147,7 @@ fn set_rows(programs: &Programs, keys: u64, rounds: usize) -> Result<Vec<Row>> {
                 let (pids, port) = (nodes[which].pids(), nodes[which].resp_port);
                 let port = port.context("no RESP listener")?;
                 signal(&pids, "CONT")?;
-                samples[which].push(tools.redis_benchmark(&pids, port, &load, None)?);
+                samples[which].push(tools.redis_benchmark(&pids, port, &load)?);
                 signal(&pids, "STOP")?;
             }
         }

@@ -7,7 +7,7 @@ use std::{env, fs, process};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::bench::process::cpu_time;
+use crate::bench::process::{cpu_time, wait_until_idle};
 
 const FSYNC_EVENTS: &str =
     "syscalls:sys_enter_fdatasync,syscalls:sys_enter_fsync,syscalls:sys_enter_sync_file_range";
@@ -43,33 +43,18 @@ impl Tools {
         Self { loader, perf }
     }
 
-    /// `redis-benchmark` on one command; over TLS, if there is an authority to believe.
+    /// `redis-benchmark` on one command.
     pub(crate) fn redis_benchmark(
         &self,
         pids: &[u32],
         port: u16,
         load: &RedisLoad,
-        authority: Option<&Path>,
     ) -> Result<Sample> {
-        let words = [
-            format!(
-                "-p {port} -t {} -c {} -P {}",
-                load.command, load.clients, load.pipeline
-            ),
-            format!(
-                "-n {} -r {} -d {} --csv",
-                load.requests, load.keys, load.value_bytes
-            ),
-        ];
-        let mut words: Vec<String> = words
-            .iter()
-            .flat_map(|words| words.split(' '))
-            .map(str::to_owned)
-            .collect();
-        if let Some(authority) = authority {
-            let authority = authority.display().to_string();
-            words.extend(["--tls".to_owned(), "--cacert".to_owned(), authority]);
-        }
+        let words = format!(
+            "-p {port} -t {} -c {} -P {} -n {} -r {} -d {} --csv",
+            load.command, load.clients, load.pipeline, load.requests, load.keys, load.value_bytes
+        );
+        let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
         let measured = self.counted(pids, Path::new("redis-benchmark"), &words)?;
         let (per_second, p50_us, p99_us) = parse_redis_benchmark(&measured.output)?;
         Ok(measured.sample(load.requests as f64, per_second, p50_us, p99_us))
@@ -93,9 +78,41 @@ impl Tools {
         Ok(measured.sample(load.requests as f64, per_second, p50_us, p99_us))
     }
 
+    /// `valkey-benchmark` with these arguments for a fixed time, which `redis-benchmark` cannot do.
+    ///
+    /// CPU time is counted until the servers are idle: a short load would otherwise leave its
+    /// checkpoint out.
+    pub(crate) fn valkey_benchmark(
+        &self,
+        pids: &[u32],
+        words: &str,
+        seconds: u64,
+        authority: Option<&Path>,
+    ) -> Result<Sample> {
+        let words = format!("{words} --duration {seconds} --csv");
+        let mut words: Vec<String> = words.split(' ').map(str::to_owned).collect();
+        let mut loaded_seconds = seconds as f64;
+        if let Some(authority) = authority {
+            // The handshakes would otherwise dominate the tail of a short run.
+            words.extend(["--warmup".to_owned(), WARMUP_SECONDS.to_string()]);
+            loaded_seconds += WARMUP_SECONDS;
+            let authority = authority.display().to_string();
+            words.extend(["--tls".to_owned(), "--cacert".to_owned(), authority]);
+        }
+        let before = cpu_time(pids);
+        let mut measured = self.counted(pids, Path::new("valkey-benchmark"), &words)?;
+        wait_until_idle(pids);
+        measured.cpu_us = cpu_time(pids).saturating_sub(before).as_secs_f64() * 1e6;
+        let (per_second, p50_us, p99_us) = parse_redis_benchmark(&measured.output)?;
+        Ok(measured.sample(per_second * loaded_seconds, per_second, p50_us, p99_us))
+    }
+
     /// The loader, with these arguments.
-    pub(crate) fn load(&self, pids: &[u32], words: &[String]) -> Result<Sample> {
-        let measured = self.counted(pids, &self.loader, words)?;
+    pub(crate) fn load(&self, pids: &[u32], words: &str) -> Result<Sample> {
+        let words = format!("{words} --warmup {WARMUP_SECONDS}");
+        let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
+        let measured = self.counted(pids, &self.loader, &words)?;
+        wait_until_idle(pids);
         let json: serde_json::Value = serde_json::from_str(measured.output.trim())
             .with_context(|| measured.output.clone())?;
         let number = |key: &str| {
@@ -168,8 +185,8 @@ impl Tools {
     }
 }
 
-/// The loader's default.
-const WARMUP_SECONDS: f64 = 2.0;
+/// The unmeasured start of the loader's loads, and of those over TLS.
+const WARMUP_SECONDS: f64 = 1.0;
 
 /// A load of redis-benchmark.
 #[derive(Clone, Copy, Debug)]

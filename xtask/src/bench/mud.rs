@@ -48,7 +48,12 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     for round in 1..=args.rounds {
         eprintln!("round {round}");
         begin_in(&directory)?;
-        let ours = kontiki(&program, &load, &directory, (players, args.seconds))?;
+        let ours = kontiki(
+            &program,
+            &load,
+            &directory,
+            (players, args.seconds.unwrap_or(20)),
+        )?;
         eprintln!("  {ours:?}");
         let theirs = if args.alone {
             None

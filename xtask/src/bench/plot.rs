@@ -2,11 +2,21 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use serde::Serialize;
+
+use crate::sh;
+
+/// The directory for pictures: the manual's, unless `dry`.
+pub(super) fn images(dry: bool) -> Result<PathBuf> {
+    match dry {
+        true => super::directory(),
+        false => Ok(sh::root().join("docs/images")),
+    }
+}
 
 /// Writes an SVG of one of the kinds that `plots` knows.
 pub(super) fn draw(kind: &str, panels: &[impl Serialize], path: &Path) -> Result<()> {

@@ -140,15 +140,39 @@ pub(crate) fn cpu_time(pids: &[u32]) -> Duration {
     Duration::from_millis(pids.iter().map(ticks).sum::<u64>() * (1000 / TICKS_PER_SECOND))
 }
 
+/// The percentage of a core that these processes use during the next `duration`.
+pub(crate) fn cpu_percent(pids: &[u32], duration: Duration) -> f64 {
+    let before = cpu_time(pids);
+    thread::sleep(duration);
+    100.0 * cpu_time(pids).saturating_sub(before).as_secs_f64() / duration.as_secs_f64()
+}
+
+/// Waits up to half a minute for background work such as checkpoints to end, so that it does not
+/// slow the next load.
+pub(crate) fn wait_until_idle(pids: &[u32]) {
+    if !(0..120).any(|_| cpu_percent(pids, Duration::from_millis(250)) < 10.0) {
+        eprintln!("warning: the servers are still busy without load");
+    }
+}
+
 /// Memory that these processes hold now, in bytes.
 pub(crate) fn resident_bytes(pids: &[u32]) -> u64 {
-    let of = |pid: &u32| -> u64 {
-        let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kib = line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
-        kib.unwrap_or(0) * 1024
+    status_sum(pids, "VmRSS:") * 1024
+}
+
+/// The number of threads of these processes.
+pub(crate) fn threads(pids: &[u32]) -> u64 {
+    status_sum(pids, "Threads:")
+}
+
+/// The sum of a field of `/proc/PID/status`.
+fn status_sum(pids: &[u32], field: &str) -> u64 {
+    let of = |pid: &u32| {
+        let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let rest = text.lines().find_map(|line| line.strip_prefix(field))?;
+        rest.split_whitespace().next()?.parse::<u64>().ok()
     };
-    pids.iter().map(of).sum()
+    pids.iter().filter_map(of).sum()
 }
 
 /// Asks again and again until the answer is yes: for servers that don't say when they are ready.

@@ -22,6 +22,8 @@ pub(crate) struct Row {
     /// What the ratio, or the figure itself, should be.
     pub(crate) aim: String,
     pub(crate) met: Option<bool>,
+    /// Further columns, as heading and cell. All rows of a table have the same headings.
+    pub(crate) columns: Vec<(String, String)>,
 }
 
 impl Row {
@@ -40,8 +42,9 @@ impl Row {
             peer_name: peer.to_owned(),
             unit: "1/s".to_owned(),
             ratio,
-            aim: format!(">= {aim:.1} x"),
+            aim: format!(">= {aim:?} x"),
             met: ratio.map(|ratio| ratio >= aim),
+            columns: Vec::new(),
         }
     }
 
@@ -59,6 +62,39 @@ impl Row {
             met: ratio.map(|ratio| ratio <= 1.0),
             ..Self::at_least(what, pair, peer, 1.0)
         }
+    }
+
+    /// Sets the aim to a ratio of at most `aim`.
+    pub(crate) fn with_ratio_at_most(mut self, aim: f64) -> Self {
+        self.aim = format!("<= {aim:?} x");
+        self.met = self.ratio.map(|ratio| ratio <= aim);
+        self
+    }
+
+    /// Sets the aim to a figure of at most `aim`.
+    pub(crate) fn with_at_most(mut self, aim: f64) -> Self {
+        self.aim = format!("<= {aim}");
+        self.met = self.kontiki.map(|figure| figure <= aim);
+        self
+    }
+
+    /// Sets the aim to a figure of at least `aim`.
+    pub(crate) fn with_at_least(mut self, aim: f64) -> Self {
+        self.aim = format!(">= {aim}");
+        self.met = self.kontiki.map(|figure| figure >= aim);
+        self
+    }
+
+    /// Adds a column with another figure of Kontiki and of the peer, to three digits or fewer.
+    pub(crate) fn with_column(mut self, heading: &str, pair: (Option<f64>, Option<f64>)) -> Self {
+        let short = |figure: Option<f64>| match figure {
+            Some(figure) if (10.0..100.0).contains(&figure) => format!("{figure:.0}"),
+            Some(figure) if (1.0..10.0).contains(&figure) => format!("{figure:.1}"),
+            _ => number(figure),
+        };
+        let cell = format!("{} / {}", short(pair.0), short(pair.1));
+        self.columns.push((heading.to_owned(), cell));
+        self
     }
 
     /// Whether anything was measured for it.
@@ -90,8 +126,12 @@ impl Table {
     /// The section of docs/benchmarks.md.
     pub(crate) fn markdown(&self) -> String {
         let mut text = format!("## {}\n\n{}\n\n", self.title, self.method);
-        text.push_str("| what | Kontiki | peer | | unit | ratio | aim | |\n");
-        text.push_str("| --- | ---: | ---: | --- | --- | ---: | --- | --- |\n");
+        let columns = self.rows.first().map_or(&[][..], |row| &row.columns);
+        text.push_str("| what | Kontiki | peer | | unit | ratio | aim | |");
+        text.extend(columns.iter().map(|(heading, _)| format!(" {heading} |")));
+        text.push_str("\n| --- | ---: | ---: | --- | --- | ---: | --- | --- |");
+        text.push_str(&" ---: |".repeat(columns.len()));
+        text.push('\n');
         for row in &self.rows {
             let met = row.met.map_or("", |met| if met { "met" } else { "missed" });
             let ratio = row
@@ -105,15 +145,26 @@ impl Table {
                 aim,
                 ..
             } = row;
-            writeln!(
+            write!(
                 text,
                 "| {what} | {kontiki} | {peer} | {peer_name} | {unit} | {ratio} | {aim} | {met} |"
             )
             .expect("writing to a string cannot fail");
+            text.extend(row.columns.iter().map(|(_, cell)| format!(" {cell} |")));
+            text.push('\n');
         }
         write!(text, "\nCommand: `{}`. {}\n", self.command, circumstances())
             .expect("writing to a string cannot fail");
         text
+    }
+
+    /// Returns the table if it may replace its section. Otherwise prints the rows it has.
+    pub(crate) fn if_complete(self, is_complete: bool) -> Option<Self> {
+        if !is_complete && !self.rows.is_empty() {
+            print!("{}", self.markdown());
+            eprintln!("not written: only some of this section's rows were measured");
+        }
+        is_complete.then_some(self)
     }
 
     /// Writes the JSON, and unless `dry` the section in docs/benchmarks.md.
@@ -263,6 +314,19 @@ mod tests {
             Row::at_least("x", (Some(1.0), None), "etcd", 10.0).met,
             None
         );
+    }
+
+    #[test]
+    fn further_columns_follow_the_verdict_and_aims_keep_their_digits() {
+        let row = Row::at_least("SET", (Some(8.0), Some(10.0)), "Valkey", 0.75);
+        let table = Table {
+            rows: vec![row.with_column("p99", (Some(31.26), None))],
+            ..Table::default()
+        };
+        let expected = "| aim | | p99 |\n\
+            | --- | ---: | ---: | --- | --- | ---: | --- | --- | ---: |\n\
+            | SET | 8.00 | 10.00 | Valkey | 1/s | 0.80 | >= 0.75 x | met | 31 / - |\n";
+        assert!(table.markdown().contains(expected), "{}", table.markdown());
     }
 
     #[test]

@@ -1,29 +1,28 @@
 //! Groups of slots: what clients notice while slots move, and what groups cost.
 
-mod growth;
+mod idle;
+mod simulated;
 mod table;
 
-use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use self::growth::Growth;
-use crate::bench::encryption::Certificates;
-use crate::bench::measure::{RedisLoad, Tools};
-use crate::bench::process::{Stolen, cpu_time};
-use crate::bench::redis_cluster::move_slots;
+use crate::bench::process::{Stolen, wait_until_idle};
 use crate::bench::report::Table;
-use crate::bench::systems::{Programs, Running, System, clean};
-use crate::bench::{BenchArgs, build_kontiki, build_peer, directory};
+use crate::bench::rows::Rows;
+use crate::bench::systems::{Programs, Running, System};
+use crate::bench::{BenchArgs, valkey_cluster};
 
+/// The duration of the load with migration, and of the one without.
+const SECONDS: u64 = 40;
 /// Seven eighths of them move: 100 MB with their keys.
 const KEYS: u64 = 1_150_000;
 const VALUE_BYTES: u64 = 84;
 const KEY_BYTES: u64 = 16;
-/// As much in longer values, here and in Redis Cluster.
+/// As much in longer values, here and in Valkey Cluster.
 const LONG_KEYS: u64 = 115_000;
 const LONG_BYTES: u64 = 1_000;
 /// So often those go there and back: once takes two seconds.
@@ -53,77 +52,74 @@ struct Round {
     loaded: f64,
     short: f64,
     long: f64,
-    redis_cluster: Option<f64>,
-    /// `SET`s a second with one group and with three.
-    speeds: [f64; 2],
+    valkey_cluster: Option<f64>,
 }
 
-pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
-    let loader = build_peer("loader")?;
-    let data = directory()?.join("data");
-    clean(&data)?;
-    let kontiki = build_kontiki()?;
-    let certificates = Certificates::make(&kontiki, data.join("certificates"))?;
-    let programs = Programs {
-        kontiki,
-        certificates,
-        loader: loader.clone(),
-        directory: data,
-    };
-    let tools = Tools::new(loader);
-    let mut rounds = Vec::new();
-    for round in 1..=args.rounds {
-        eprintln!("round {round} of {}", args.rounds);
-        rounds.push(measure(&programs, &tools, args.quick)?);
-        eprintln!("  {:?}", rounds.last());
+pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
+    let mut tables = Vec::new();
+    if args.wants(Rows::Migration) {
+        let (programs, mut rounds) = (Programs::build()?, Vec::new());
+        for round in 1..=args.rounds {
+            eprintln!("round {round} of {}", args.rounds);
+            rounds.push(measure(&programs, args.seconds_or(SECONDS))?);
+            eprintln!("  {:?}", rounds.last());
+        }
+        tables.push(table::table(args, &rounds));
     }
-    let growth = Growth::measure(&programs, args.quick)?;
-    growth.draw(args.dry)?;
-    Ok(table::table(args, &rounds, &growth))
+    if args.wants(Rows::Idle) {
+        tables.push(idle::run(&Programs::build()?, args)?);
+    }
+    if args.wants(Rows::Simulated) {
+        tables.push(simulated::run(args)?);
+    }
+    Ok(tables)
 }
 
-fn measure(programs: &Programs, tools: &Tools, quick: bool) -> Result<Round> {
-    let seconds = if quick { 4 } else { 10 };
+fn measure(programs: &Programs, seconds: u64) -> Result<Round> {
     let mut found = Round::default();
     let cluster = Cluster::start(programs)?;
     let megabytes = cluster.fill(KEYS, VALUE_BYTES)?;
-    found.speeds[0] = cluster.sets(tools, quick)?;
-    found.single = cluster.steady(seconds)?;
+    found.single = cluster.steady(seconds.div_ceil(4))?;
     cluster.add_empty_group()?;
-    found.short = megabytes / cluster.there_and_back(1)?.seconds;
+    found.short = megabytes / cluster.there_and_back(1)?;
     let began = Stolen::now()?;
+    let mut durations = Vec::new();
     found.moving = thread::scope(|scope| {
-        let load = scope.spawn(|| cluster.steady(4 * seconds));
-        let first = cluster.there_and_back(1)?;
-        (found.loaded, found.frozen) = (megabytes / first.seconds, first.frozen);
+        let load = scope.spawn(|| cluster.steady(seconds));
         while !load.is_finished() {
-            found.frozen = found.frozen.max(cluster.there_and_back(1)?.frozen);
+            for group in ["2", "1"] {
+                let migration = cluster.migrate(group)?;
+                found.frozen = found.frozen.max(migration.frozen);
+                // A migration that outlasts the load speeds up.
+                durations.extend((!load.is_finished()).then_some(migration.seconds));
+            }
         }
         load.join().expect("the load does not panic")
     })?;
     found.stolen[1] = began.percent_since()?;
+    ensure!(
+        !durations.is_empty(),
+        "no migration ended within {seconds} s of load: raise --seconds"
+    );
+    found.loaded = megabytes * durations.len() as f64 / durations.iter().sum::<f64>();
     cluster.shard(&["move", HALF, "2"])?;
     cluster.wait_until_idle();
     // As long as the other: checkpoints come by themselves, too.
     let began = Stolen::now()?;
-    found.quiet = cluster.steady(4 * seconds)?;
+    found.quiet = cluster.steady(seconds)?;
     found.stolen[0] = began.percent_since()?;
-    cluster.shard(&["join", "3"])?;
-    cluster.wait_until_idle();
-    found.speeds[1] = cluster.sets(tools, quick)?;
     drop(cluster);
     let cluster = Cluster::start(programs)?;
     let megabytes = cluster.fill(LONG_KEYS, LONG_BYTES)?;
     cluster.add_empty_group()?;
-    found.long = megabytes / cluster.there_and_back(LONG_TRIPS)?.seconds;
+    found.long = megabytes / cluster.there_and_back(LONG_TRIPS)?;
     drop(cluster);
-    found.redis_cluster = move_slots(&programs.directory, LONG_KEYS, LONG_BYTES)?;
+    found.valkey_cluster = valkey_cluster::migrate(programs, LONG_KEYS, LONG_BYTES, MOVING)?;
     Ok(found)
 }
 
-/// What some moves took.
-struct Moves {
-    /// One of them, on average.
+/// What one migration took.
+struct Migration {
     seconds: f64,
     /// See [`Round::frozen`].
     frozen: f64,
@@ -165,30 +161,29 @@ impl<'p> Cluster<'p> {
         Ok(())
     }
 
-    fn there_and_back(&self, trips: u32) -> Result<Moves> {
-        let (began, mut frozen) = (Instant::now(), 0.0_f64);
-        for group in (0..trips).flat_map(|_| ["2", "1"]) {
-            let told = self.shard(&["move", MOVING, group])?;
-            let waited = told.split_once(" waited ").and_then(|(_, rest)| {
-                let (number, _) = rest.split_once(" ms")?;
-                number.replace(',', "").parse().ok()
-            });
-            frozen = frozen.max(waited.with_context(|| format!("no pause is told in {told:?}"))?);
-        }
-        let seconds = began.elapsed().as_secs_f64() / f64::from(2 * trips);
-        Ok(Moves { seconds, frozen })
+    /// Migrates the slots back and forth, and returns the mean seconds of one way.
+    fn there_and_back(&self, trips: u32) -> Result<f64> {
+        let groups = (0..trips).flat_map(|_| ["2", "1"]);
+        let seconds = groups.map(|group| Ok(self.migrate(group)?.seconds));
+        Ok(seconds.sum::<Result<f64>>()? / f64::from(2 * trips))
     }
 
-    /// What it prints.
+    fn migrate(&self, group: &str) -> Result<Migration> {
+        let began = Instant::now();
+        let told = self.shard(&["move", MOVING, group])?;
+        let waited = told.split_once(" waited ").and_then(|(_, rest)| {
+            let (number, _) = rest.split_once(" ms")?;
+            number.replace(',', "").parse().ok()
+        });
+        Ok(Migration {
+            seconds: began.elapsed().as_secs_f64(),
+            frozen: waited.with_context(|| format!("no pause is told in {told:?}"))?,
+        })
+    }
+
+    /// Runs `kontiki shard` and returns its output.
     fn shard(&self, words: &[&str]) -> Result<String> {
-        let output = Command::new(&self.programs.kontiki)
-            .arg("shard")
-            .args(words)
-            .args(["--timeout", "120", "--endpoint", &self.running.nodes])
-            .output()?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "kontiki shard {words:?}: {error}");
-        Ok(String::from_utf8(output.stdout)?)
+        (self.programs).client(&self.running, &[&["shard"], words].concat())
     }
 
     /// Writes at steady rates; what the loaders say.
@@ -207,33 +202,7 @@ impl<'p> Cluster<'p> {
         })
     }
 
-    fn sets(&self, tools: &Tools, quick: bool) -> Result<f64> {
-        let load = RedisLoad {
-            command: "set",
-            clients: 50,
-            pipeline: 16,
-            requests: if quick { 300_000 } else { 1_000_000 },
-            keys: KEYS,
-            value_bytes: VALUE_BYTES.try_into()?,
-        };
-        let sample = tools.redis_benchmark(&self.running.pids(), self.port, &load, None)?;
-        self.wait_until_idle();
-        Ok(sample.per_second)
-    }
-
-    /// Percent of a core that all nodes take, for so long.
-    fn usage(&self, span: Duration) -> f64 {
-        let pids = self.running.pids();
-        let before = cpu_time(&pids);
-        thread::sleep(span);
-        let spent = cpu_time(&pids).saturating_sub(before);
-        100.0 * spent.as_secs_f64() / span.as_secs_f64()
-    }
-
-    /// Lets checkpoints end that were begun, so that they don't count for what comes next; half a minute at most.
     fn wait_until_idle(&self) {
-        if !(0..60).any(|_| self.usage(Duration::from_millis(500)) < 10.0) {
-            eprintln!("warning: the nodes are busy, though nobody asks them anything");
-        }
+        wait_until_idle(&self.running.pids());
     }
 }

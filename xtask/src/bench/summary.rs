@@ -4,6 +4,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::ValueEnum as _;
 
 use crate::bench::Bench;
+use crate::bench::report::Row;
 
 const HEADER: &str = "| Benchmark | Measurement | Peer | Ratio |";
 
@@ -56,6 +57,26 @@ pub(super) fn parse(document: &str) -> Result<Vec<Headline>> {
     Ok(headlines)
 }
 
+/// The document with `rows` in place of the summary's rows of one benchmark.
+pub(super) fn replace(document: &str, bench: Bench, rows: &[Row]) -> Result<String> {
+    let old = parse(document)?.into_iter().filter(|it| it.bench == bench);
+    let old: Vec<String> = old.map(|it| it.line).collect();
+    let name = old.first().and_then(|line| line.split('|').nth(1));
+    let name = name.with_context(|| format!("the summary has no ratio of {bench:?}"))?;
+    let line = |row: &Row| {
+        let (what, peer) = (&row.what, &row.peer_name);
+        let ratio = row.ratio.with_context(|| format!("no ratio: {what}"))?;
+        Ok(format!("|{name}| {what} | {peer} | {ratio:.2} |"))
+    };
+    let new = rows.iter().map(line).collect::<Result<Vec<_>>>()?;
+    let old = old.join("\n");
+    ensure!(
+        document.contains(&old),
+        "the rows of {bench:?} are not adjacent"
+    );
+    Ok(document.replacen(&old, &new.join("\n"), 1))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,6 +93,18 @@ mod tests {
             updated,
             document("| `geo-store` | puts, 3 nodes | etcd | 12.35 |")
         );
+    }
+
+    #[test]
+    fn only_the_rows_of_one_benchmark_are_replaced() {
+        let before =
+            document("| `kv` | a | Redis | 1 |\n| `kv` | b | etcd | 2 |\n| `raft` | c | d | 3 |");
+        let row = |peer| Row::at_least("SET", (Some(3.0), peer), "Valkey", 1.0);
+        assert_eq!(
+            replace(&before, Bench::Kv, &[row(Some(2.0))]).unwrap(),
+            document("| `kv` | SET | Valkey | 1.50 |\n| `raft` | c | d | 3 |")
+        );
+        assert!(replace(&before, Bench::Kv, &[row(None)]).is_err());
     }
 
     #[test]

@@ -9,8 +9,8 @@ use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 
 use crate::bench::encryption::{Certificates, Encrypted};
-use crate::bench::process::{Server, wait_until};
-use crate::bench::{build_kontiki, build_peer, directory};
+use crate::bench::process::{Server, signal, wait_until};
+use crate::bench::{build_kontiki, build_peer, directory, version_of};
 use crate::sh;
 
 /// How many ports a system may use, from its first.
@@ -25,9 +25,9 @@ pub(crate) enum System {
     /// Kontiki, one node.
     #[value(name = "kontiki1")]
     Kontiki1,
-    /// Redis, one process, every write synced before it is acknowledged.
-    Redis,
-    /// Valkey, with the same settings. It is the peer for collections and scripts.
+    /// Kontiki, three nodes with three groups.
+    Sharded,
+    /// Valkey, one process, every write synced before it is acknowledged.
     Valkey,
     /// etcd, three nodes.
     #[value(name = "etcd3")]
@@ -36,9 +36,9 @@ pub(crate) enum System {
 
 impl System {
     pub(crate) const ALL: [Self; 5] = [
-        Self::Redis,
         Self::Valkey,
         Self::Kontiki3,
+        Self::Sharded,
         Self::Kontiki1,
         Self::Etcd3,
     ];
@@ -47,19 +47,39 @@ impl System {
         match self {
             Self::Kontiki3 => "Kontiki, 3 nodes",
             Self::Kontiki1 => "Kontiki, 1 node",
-            Self::Redis => "Redis, appendfsync always",
-            Self::Valkey => "Valkey, appendfsync always",
+            Self::Sharded => "Kontiki, 3 groups",
+            Self::Valkey => "Valkey",
             Self::Etcd3 => "etcd, 3 nodes",
         }
+    }
+
+    pub(crate) const fn is_kontiki(self) -> bool {
+        matches!(self, Self::Kontiki1 | Self::Kontiki3 | Self::Sharded)
+    }
+
+    /// The name and the installed version of a peer, such as `Valkey 9.1.0`.
+    pub(crate) fn version(self) -> String {
+        let (name, program, marker) = match self {
+            Self::Valkey => ("Valkey", "valkey-server", "v="),
+            Self::Etcd3 => ("etcd", "etcd", ": "),
+            Self::Kontiki1 | Self::Kontiki3 | Self::Sharded => return self.name().to_owned(),
+        };
+        let line = version_of(program, &["--version"]);
+        let version = line
+            .split_once(marker)
+            .and_then(|it| it.1.split(' ').next());
+        format!("{name} {}", version.unwrap_or("(not installed)"))
     }
 
     /// Whether it can run here; says what is skipped if not.
     pub(crate) fn is_available(self) -> bool {
         let (program, packages) = match self {
-            Self::Redis => ("redis-server", "redis-server"),
             Self::Valkey => ("valkey-server", "Valkey 9 (conda-forge: valkey-server)"),
-            Self::Etcd3 => ("etcd", "etcd-server etcd-client"),
-            Self::Kontiki1 | Self::Kontiki3 => return true,
+            Self::Etcd3 => (
+                "etcd",
+                "etcd 3.5 or later (Debian 13: etcd-server etcd-client)",
+            ),
+            Self::Kontiki1 | Self::Kontiki3 | Self::Sharded => return true,
         };
         let have = sh::have(program, &["--version"]);
         if !have {
@@ -81,7 +101,9 @@ pub(crate) struct Running {
     servers: Vec<Server>,
     /// Where the node that answers writes listens for RESP.
     pub(crate) resp_port: Option<u16>,
-    /// The same over TLS, where it is measured.
+    /// The RESP port of another node of Kontiki, if there is one.
+    pub(crate) follower_port: Option<u16>,
+    /// The leader's RESP listener over TLS, where it is measured.
     pub(crate) encrypted: Option<Encrypted>,
     /// `host:port` of the leader's gRPC listener.
     pub(crate) grpc: Option<String>,
@@ -102,11 +124,31 @@ impl Running {
 
     pub(crate) fn pids(&self) -> Vec<u32> {
         let mut pids: Vec<u32> = self.servers.iter().flat_map(Server::pids).collect();
-        if matches!(self.system, System::Kontiki1 | System::Kontiki3) {
+        if self.system.is_kontiki() {
             // The first is `kontiki up`, which only watches.
             pids.remove(0);
         }
         pids
+    }
+
+    /// The loader's `--system` and `--endpoint` for the leader: RESP, or else etcd's gRPC.
+    pub(crate) fn loader_target(&self) -> Result<(&'static str, String)> {
+        match self.resp_port {
+            Some(port) => Ok(("resp", format!("127.0.0.1:{port}"))),
+            None => Ok((
+                "etcd",
+                self.grpc.clone().context("the system has no listener")?,
+            )),
+        }
+    }
+
+    /// Stops every server with SIGTERM, and leaves the data.
+    pub(crate) fn shut_down(&mut self) -> Result<()> {
+        for server in &mut self.servers {
+            signal(&server.pids()[..1], "TERM")?;
+            wait_until("a shutdown", || server.has_ended())?;
+        }
+        self.kill()
     }
 
     /// Kills every process as a crash would, and leaves the data. Returns when none listens any
@@ -159,15 +201,10 @@ impl Programs {
 
     /// Starts a system on an empty directory and waits until it serves.
     pub(crate) fn start(&self, system: System) -> Result<Running> {
-        self.start_with(system, &[])
+        self.start_groups(system, &[], if system == System::Sharded { 3 } else { 1 })
     }
 
-    /// The same, with arguments for every node of Kontiki.
-    pub(crate) fn start_with(&self, system: System, serve_args: &[&str]) -> Result<Running> {
-        self.start_groups(system, serve_args, 1)
-    }
-
-    /// The same, with the keys in several groups.
+    /// The same, with arguments for every node of Kontiki, and its keys in several groups.
     pub(crate) fn start_groups(
         &self,
         system: System,
@@ -185,6 +222,7 @@ impl Programs {
             base_port: free_ports()?,
             servers,
             resp_port: None,
+            follower_port: None,
             encrypted: None,
             grpc: None,
             nodes: String::new(),
@@ -199,11 +237,10 @@ impl Programs {
     /// Starts the processes of a system that was killed, on the data it has.
     pub(crate) fn start_again(&self, running: &mut Running) -> Result<()> {
         match running.system {
-            System::Redis => start_redis(running, "redis-server", &self.certificates),
-            System::Valkey => start_redis(running, "valkey-server", &self.certificates),
+            System::Valkey => start_valkey(running, &self.certificates),
             System::Etcd3 => start_etcd(running),
             System::Kontiki1 => self.start_kontiki(running, 1),
-            System::Kontiki3 => self.start_kontiki(running, 3),
+            System::Kontiki3 | System::Sharded => self.start_kontiki(running, 3),
         }
     }
 
@@ -240,6 +277,7 @@ impl Programs {
             .collect();
         let leader = self.kontiki_leader(&endpoints)?;
         running.resp_port = Some(resp + leader);
+        running.follower_port = (nodes > 1).then_some(resp + (leader + 1) % nodes);
         running.grpc = Some(format!("127.0.0.1:{}", grpc + leader));
         running.nodes = endpoints.join(",");
         Ok(())
@@ -273,6 +311,27 @@ impl Programs {
         })
     }
 
+    /// Runs a client command of `kontiki` on a running cluster, and returns its output.
+    pub(crate) fn client(&self, running: &Running, words: &[&str]) -> Result<String> {
+        let output = Command::new(&self.kontiki)
+            .args(words)
+            .args(["--timeout", "120", "--endpoint", &running.nodes])
+            .output()?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "kontiki {words:?}: {error}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    /// Writes `keys` keys at the leader, with values that hardly compress.
+    pub(crate) fn fill_random(&self, running: &Running, keys: u64, value_bytes: u32) -> Result<()> {
+        let (system, endpoint) = running.loader_target()?;
+        let words = format!(
+            "--system {system} --endpoint {endpoint} --keys {keys} --value-bytes {value_bytes} \
+             --random"
+        );
+        self.fill(&words.split(' ').collect::<Vec<_>>())
+    }
+
     /// Runs the loader for its effect, such as filling.
     pub(crate) fn fill(&self, words: &[&str]) -> Result<()> {
         self.load(&[&["fill"], words].concat()).map(drop)
@@ -294,10 +353,10 @@ impl Programs {
 
 /// The first of a block of ports that nobody listens on now: other programs may run here, too.
 pub(crate) fn free_ports() -> Result<u16> {
-    (24_100..32_000)
+    (25_000..32_000)
         .step_by(100)
         .find(|&base| are_free(base))
-        .context("no block of free ports between 24100 and 32000")
+        .context("no block of free ports between 25000 and 32000")
 }
 
 /// Whether nobody listens on a system's ports.
@@ -352,8 +411,8 @@ fn start_etcd(running: &mut Running) -> Result<()> {
     Ok(())
 }
 
-fn start_redis(running: &mut Running, program: &str, certificates: &Certificates) -> Result<()> {
-    let port = running.base_port;
+fn start_valkey(running: &mut Running, certificates: &Certificates) -> Result<()> {
+    let (program, port) = ("valkey-server", running.base_port);
     let (encrypted, node) = (certificates.at(port + 1), certificates.node());
     let mut command = Command::new(program);
     command
@@ -425,6 +484,16 @@ fn etcd_leader(endpoints: &[String]) -> Result<Option<String>> {
         .filter(|_| members.len() == endpoints.len());
     let address = leader.and_then(|member| member.pointer("/Endpoint")?.as_str());
     Ok(address.map(str::to_owned))
+}
+
+/// Sends one command with `redis-cli`. An error reply is an error.
+pub(crate) fn ask(port: u16, words: &[&str]) -> Result<String> {
+    let mut command = Command::new("redis-cli");
+    command.args(["-e", "-p", &port.to_string()]).args(words);
+    let output = command.output().context("cannot run redis-cli")?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}: {errors}", words[0]);
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// Removes what earlier runs left.

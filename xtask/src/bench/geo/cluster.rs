@@ -169,7 +169,7 @@ impl<'a> Cluster<'a> {
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 
-    /// Makes a node lead, and waits until it serves.
+    /// Makes a node lead, and waits for the leases that the policy grants.
     fn lead(&self, wanted: usize) -> Result<()> {
         wait_until("the leader that is wanted", || {
             let Ok(status) = self.status() else {
@@ -177,10 +177,15 @@ impl<'a> Cluster<'a> {
             };
             let leader = status["leader"].as_u64().unwrap_or(0);
             if leader == wanted as u64 {
+                let needs_lease = |node: &&Value| match self.policy {
+                    Policy::Off => false,
+                    Policy::Everywhere => true,
+                    _ => node["id"] == wanted,
+                };
                 let nodes = status["nodes"].as_array().into_iter().flatten();
-                let mut own = nodes.filter(|node| node["id"] == wanted);
-                let has_lease = own.any(|node| node["has_lease"] == true);
-                return Ok(has_lease || self.policy == Policy::Off);
+                return Ok(nodes
+                    .filter(needs_lease)
+                    .all(|node| node["has_lease"] == true));
             }
             if leader > 0 {
                 // A refusal shows in the next status.
@@ -194,26 +199,36 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn measure(&mut self, quick: bool) -> Result<Measured> {
-        let seconds = if quick { "1" } else { "4" };
+        let seconds = seconds(quick);
         let mut places = Vec::new();
         for (leader, round_trip_ms) in PLACES {
-            self.lead(leader)?;
-            places.push(self.latencies(leader, round_trip_ms, seconds)?);
+            let mut place = self.latencies(leader, round_trip_ms, seconds)?;
+            place.single = Some(self.single(leader, seconds)?);
+            places.push(place);
         }
-        self.lead(PLACES[1].0)?;
-        let mixed_writes = self.mixed_writes(PLACES[1].0, seconds)?;
-        eprintln!("  {mixed_writes:.0} writes/s of {MIXED_CLIENTS} mixed clients");
         Ok(Measured {
             policy: self.policy.name().to_owned(),
             places,
-            mixed_writes,
-            readers: self.readers(seconds)?,
+            mixed_writes: self.mixed_writes(PLACES[1].0, seconds)?,
             failover: self.failover(quick)?,
+        })
+    }
+
+    /// Reads at followers, and the same loads of writes as in [`Self::measure`].
+    pub(super) fn measure_readers(&self, quick: bool) -> Result<readers::Measured> {
+        let seconds = seconds(quick);
+        let place = |(leader, round_trip_ms)| self.latencies(leader, round_trip_ms, seconds);
+        Ok(readers::Measured {
+            policy: self.policy,
+            regions: self.readers(seconds)?,
+            places: PLACES.into_iter().map(place).collect::<Result<_>>()?,
+            mixed_writes: self.mixed_writes(PLACES[1].0, seconds)?,
         })
     }
 
     /// Reads and writes side by side, on a schedule that leaves the cores idle.
     fn latencies(&self, leader: usize, round_trip_ms: f64, seconds: &str) -> Result<Place> {
+        self.lead(leader)?;
         let mut reads = self.steady(leader, "get", "400", seconds)?;
         let mut writes = self.steady(leader, "put", "100", seconds)?;
         let (reads, writes) = (result(&mut reads)?, result(&mut writes)?);
@@ -224,7 +239,7 @@ impl<'a> Cluster<'a> {
             read_p99_ms: ms(&reads, "/p99_us"),
             write_p50_ms: ms(&writes, "/p50_us"),
             write_p99_ms: ms(&writes, "/p99_us"),
-            single: Some(self.single(leader, seconds)?),
+            single: None,
         };
         eprintln!("  {place:?}");
         Ok(place)
@@ -233,12 +248,6 @@ impl<'a> Cluster<'a> {
     /// Reads at a follower in each region at once, under a few writes at the leader.
     fn readers(&self, seconds: &str) -> Result<Vec<Region>> {
         self.lead(1)?;
-        wait_until("the read leases", || {
-            let status = self.status().unwrap_or_default();
-            let nodes = status["nodes"].as_array().into_iter().flatten();
-            let holders = nodes.filter(|node| node["has_lease"] == true).count();
-            Ok(holders == NAMESPACES.len() || self.policy != Policy::Everywhere)
-        })?;
         let mut writes = self.steady(1, "put", &readers::WRITES.to_string(), seconds)?;
         let mut programs = Vec::new();
         for (id, _) in readers::NODES {
@@ -304,6 +313,7 @@ impl<'a> Cluster<'a> {
 
     /// Writes a second of clients that do one operation after the other, mostly reads.
     fn mixed_writes(&self, leader: usize, seconds: &str) -> Result<f64> {
+        self.lead(leader)?;
         let (endpoint, clients) = (address(leader), MIXED_CLIENTS.to_string());
         let words = [
             &["mix", "--system", "kontiki", "--endpoints", &endpoint][..],
@@ -368,6 +378,11 @@ impl<'a> Cluster<'a> {
         let text = run(on(id, self.loader).args(words))?;
         serde_json::from_str(text.trim()).with_context(|| text.clone())
     }
+}
+
+/// The duration of one load.
+const fn seconds(quick: bool) -> &'static str {
+    if quick { "1" } else { "4" }
 }
 
 /// The address of a node's gRPC listener.

@@ -4,8 +4,9 @@ use std::fmt::Write as _;
 
 use crate::bench::BenchArgs;
 use crate::bench::geo::cluster::DEATHS;
-use crate::bench::geo::{MIXED_CLIENTS, Measured, Place, Policy, Single, readers};
+use crate::bench::geo::{MIXED_CLIENTS, Measured, Place, Policy, Single};
 use crate::bench::report::{Row, Table};
+use crate::bench::rows::Rows;
 
 /// How long leases last, and how far the new leader's majority is.
 const LEASE_MS: f64 = 2_000.0;
@@ -43,16 +44,12 @@ pub(super) fn table(args: &BenchArgs, measured: &[Measured], simulated: &[Measur
     method.push_str(&matrix("real processes", measured));
     method.push_str(&singles(measured));
     method.push_str(&matrix("simulated, no CPU time", simulated));
-    method.push_str(&readers::matrix(measured));
-    let mut rows = readers::rows(measured);
+    let mut rows = Vec::new();
     for policy in [Policy::Log, Policy::Promised, Policy::WaitOut] {
         rows.extend(of_policy(results, policy));
     }
     rows.retain(|row| row.kontiki.is_some());
-    let mut command = "cargo xtask bench geo".to_owned();
-    if args.quick {
-        command.push_str(" --quick");
-    }
+    let mut command = args.command_once(&[Rows::Leases]);
     if !args.policy.is_empty() {
         let names: Vec<&str> = args.policy.iter().map(|policy| policy.name()).collect();
         write!(command, " --policy {}", names.join(",")).expect("writing to a string cannot fail");
@@ -69,7 +66,7 @@ pub(super) fn table(args: &BenchArgs, measured: &[Measured], simulated: &[Measur
     }
 }
 
-pub(super) fn find(results: &[Measured], policy: Policy) -> Option<&Measured> {
+fn find(results: &[Measured], policy: Policy) -> Option<&Measured> {
     results.iter().find(|it| it.policy == policy.name())
 }
 

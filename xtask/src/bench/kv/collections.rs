@@ -1,20 +1,20 @@
 //! Collections and scripts beside Valkey: their loads, their memory, and the two tables.
 
 use std::panic::resume_unwind;
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::bench::kv::table::{command, pair};
-use crate::bench::kv::{CLIENTS, Load, PIPELINE, Results, Rows};
+use crate::bench::BenchArgs;
+use crate::bench::kv::table::pair;
+use crate::bench::kv::{CLIENTS, Load, PIPELINE, Results};
 use crate::bench::measure::{RedisLoad, Sample, Tools};
 use crate::bench::process::resident_bytes;
 use crate::bench::report::{Row, Table, number};
+use crate::bench::rows::Rows;
 use crate::bench::systems::System::{self, Kontiki1, Kontiki3, Valkey};
-use crate::bench::systems::{Programs, Running};
-use crate::bench::{BenchArgs, version_of};
+use crate::bench::systems::{Programs, Running, ask};
 
 /// The range of `__rand_int__`: so large that nearly every member is new, and pops find one.
 const NAMES: u64 = 2_000_000_000;
@@ -70,7 +70,7 @@ impl Work {
         match system {
             Valkey | Kontiki3 => [&Self::WRITES[..], &Self::READS, &[Self::Script]].concat(),
             Kontiki1 => [&Self::WRITES[..], &[Self::Script]].concat(),
-            System::Redis | System::Etcd3 => Vec::new(),
+            System::Sharded | System::Etcd3 => Vec::new(),
         }
     }
 
@@ -146,20 +146,6 @@ fn fill(port: u16, start: &str, count: usize, element: impl Fn(usize) -> String)
     Ok(())
 }
 
-fn ask(port: u16, words: &[&str]) -> Result<String> {
-    let mut command = Command::new("redis-cli");
-    command.args(["-e", "-p", &port.to_string()]).args(words);
-    let output = command.output().context("cannot run redis-cli")?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}: {errors}", words[0]);
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
-fn valkey_version() -> String {
-    let version = version_of("valkey-server", &["--version"]);
-    version.split(" sha").next().unwrap_or_default().to_owned()
-}
-
 pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
     let mut cases = Vec::new();
     for (system, nodes, aim) in [(Kontiki1, "1 node", 1.0), (Kontiki3, "3 nodes", 0.7)] {
@@ -200,10 +186,10 @@ pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
              script are not pipelined. `HGETALL` returns 50 fields with their values. The script\n\
              is a rate limiter (`INCR`, `PEXPIRE`, `PTTL`). CPU time is the total over all\n\
              server processes. Version: {}.",
-            valkey_version()
+            Valkey.version()
         ),
         rows,
-        command: command(args, &[Rows::Collections]),
+        command: args.command(&[Rows::Collections]),
     }
 }
 
@@ -227,12 +213,7 @@ pub(super) fn memory(programs: &Programs, systems: &[System], args: &BenchArgs) 
         thread::sleep(REST);
         let megabytes = |running: &Running| resident_bytes(&running.pids()) as f64 / 1e6;
         let both = both.each_ref().map(|it| it.as_ref().map(megabytes)).into();
-        let row = Row::at_most(&what, both, "Valkey", "MB");
-        rows.push(Row {
-            aim: format!("<= {MEMORY_AIM:.1} x"),
-            met: row.ratio.map(|ratio| ratio <= MEMORY_AIM),
-            ..row
-        });
+        rows.push(Row::at_most(&what, both, "Valkey", "MB").with_ratio_at_most(MEMORY_AIM));
     }
     Ok(Table {
         name: "kv-memory",
@@ -242,10 +223,10 @@ pub(super) fn memory(programs: &Programs, systems: &[System], args: &BenchArgs) 
              the data. Kontiki's includes its watch history (at most 64 MiB). Names are random,\n\
              so up to 0.3 % of them repeat. Version: {}.",
             REST.as_secs(),
-            valkey_version()
+            Valkey.version()
         ),
         rows,
-        command: command(args, &[Rows::Memory]),
+        command: args.command_once(&[Rows::Memory]),
     })
 }
 

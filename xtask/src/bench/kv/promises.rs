@@ -10,9 +10,10 @@ use serde_json::Value;
 
 use crate::bench::BenchArgs;
 use crate::bench::kv::Load::{Lock, Transaction, TransactionPipeline};
-use crate::bench::kv::table::{Pair, command, pair};
-use crate::bench::kv::{GRPC_CLIENTS, GRPC_CONNECTIONS, KEYS, Results, Rows, VALUE_BYTES, wants};
+use crate::bench::kv::table::{Pair, pair};
+use crate::bench::kv::{GRPC_CLIENTS, GRPC_CONNECTIONS, KEYS, Results, VALUE_BYTES};
 use crate::bench::report::{Row, Table, median};
+use crate::bench::rows::Rows;
 use crate::bench::systems::System::{Etcd3, Kontiki3};
 use crate::bench::systems::{Programs, Running};
 
@@ -83,13 +84,13 @@ impl Promises {
         args: &BenchArgs,
     ) -> Result<()> {
         let grpc = running.grpc.as_deref().context("Kontiki speaks gRPC")?;
-        let seconds = if args.quick { 2 } else { 8 };
+        let seconds = args.seconds_or(8);
         let load = |words: String| {
             let found = programs.load(&words.split_whitespace().collect::<Vec<_>>());
             eprintln!("  {words}: {}", found.as_ref().unwrap_or(&Value::Null));
             found
         };
-        if wants(args, Rows::Sessions) {
+        if args.wants(Rows::Sessions) {
             let sessions = |system| {
                 load(format!(
                     "sessions --system {system} --endpoints {grpc} --clients {GRPC_CLIENTS} \
@@ -100,7 +101,7 @@ impl Promises {
             self.unary.push(sessions("kontiki")?);
             self.pipelined.push(sessions("kontiki-pipeline")?);
         }
-        if wants(args, Rows::Watch) {
+        if args.wants(Rows::Watch) {
             let events = |rate| {
                 load(format!(
                     "events --endpoint {grpc} --rate {rate} --keys {KEYS} \
@@ -110,7 +111,7 @@ impl Promises {
             self.watched.push(events(WATCHED)?);
             self.half_watched.push(events(WATCHED / 2)?);
         }
-        if wants(args, Rows::Backup) {
+        if args.wants(Rows::Backup) {
             let backups = back_up(programs, running, seconds)?;
             eprintln!("  {backups:?}");
             self.backups.push(backups);
@@ -246,6 +247,6 @@ pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
              from each of 50 connections, in an open loop."
         ),
         rows,
-        command: command(args, &ROWS),
+        command: args.command(&ROWS),
     }
 }

@@ -1,86 +1,134 @@
-//! How long a cluster that crashed takes until it serves again.
+//! Memory and restart time with many keys. Each is measured once, because loading takes long.
 
-use std::process::Command;
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::bench::process::wait_until;
-use crate::bench::systems::{Programs, Running, System};
+use crate::bench::BenchArgs;
+use crate::bench::kv::VALUE_BYTES;
+use crate::bench::process::{resident_bytes, wait_until, wait_until_idle};
+use crate::bench::report::{Row, Table, number};
+use crate::bench::rows::Rows;
+use crate::bench::systems::System::{self, Etcd3, Kontiki1, Kontiki3, Valkey};
+use crate::bench::systems::{Programs, Running, ask};
 
-/// What a restart took.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Restarted {
-    pub(crate) seconds: f64,
-    /// Of the leader's log, before the crash.
-    pub(crate) log_bytes: u64,
+/// The pause between the end of background work and measuring memory, for allocators to release it.
+const REST: Duration = Duration::from_secs(3);
+
+/// A system with some number of keys.
+#[derive(Clone, Copy, Debug, Default)]
+struct Measured {
+    /// Resident MB of all processes, and of the largest.
+    total: Option<f64>,
+    largest: Option<f64>,
+    /// Seconds from the start to the first read, after SIGKILL and after a clean shutdown.
+    crashed: Option<f64>,
+    stopped: Option<f64>,
 }
 
-/// Fills a cluster until its log is large, kills every node, and starts them again.
-///
-/// The nodes are told to keep 1 GiB of log behind the last checkpoint; what comes after it,
-/// up to the default of `--checkpoint-log`, is replayed.
-pub(crate) fn run(programs: &Programs, quick: bool) -> Result<Restarted> {
-    eprintln!("restart: {}", System::Kontiki3.name());
-    let aim = if quick { 100_000_000 } else { 1_000_000_000 };
-    let mut running = programs.start_with(System::Kontiki3, &["--log-keep", "1GiB"])?;
-    let mut log_bytes = 0;
-    // About 100 MB of log for each pass; a log that is cut earlier never gets there.
-    for _ in 0..20 {
-        let port = running.resp_port.context("Kontiki speaks RESP")?;
-        programs.fill(&[
-            "--system",
-            "resp",
-            "--endpoint",
-            &format!("127.0.0.1:{port}"),
-        ])?;
-        log_bytes = log_size(programs, &running)?;
-        if log_bytes >= aim {
-            break;
-        }
+pub(super) fn run(programs: &Programs, systems: &[System], args: &BenchArgs) -> Result<Table> {
+    let large = if args.quick { args.keys / 5 } else { args.keys };
+    let small = large / 10;
+    let of = |system: System, keys| match systems.contains(&system) {
+        true => measure(programs, system, keys).context(system.name()),
+        false => Ok(Measured::default()),
+    };
+    let (valkey, one) = (of(Valkey, small)?, of(Kontiki1, small)?);
+    let (three, etcd) = (of(Kontiki3, small)?, of(Etcd3, small)?);
+    let (valkey_large, one_large) = (of(Valkey, large)?, of(Kontiki1, large)?);
+
+    let [small, large] = [small, large].map(|keys| number(Some(keys as f64)));
+    let memory = |keys, nodes, both, peer: System, aim| {
+        let what = format!("memory, {keys} keys, {nodes}");
+        Row::at_most(&what, both, peer.name(), "MB").with_ratio_at_most(aim)
+    };
+    let restart = |keys, how, both| {
+        let what = format!("restart, {keys} keys, {how}");
+        Row::at_most(&what, both, Valkey.name(), "s").reported()
+    };
+    let (largest, all) = ((three.largest, valkey.total), (three.total, etcd.total));
+    let at_large = |of: fn(Measured) -> Option<f64>| (of(one_large), of(valkey_large));
+    let mut rows = vec![
+        memory(&small, "1 node", (one.total, valkey.total), Valkey, 1.6),
+        memory(&small, "the largest of 3 nodes", largest, Valkey, 1.6),
+        memory(&small, "all 3 nodes", all, Etcd3, 1.0),
+        memory(&large, "1 node", at_large(|it| it.total), Valkey, 1.1),
+        restart(
+            &large,
+            "1 node, after a shutdown",
+            at_large(|it| it.stopped),
+        )
+        .with_at_most(2.0),
+        restart(&large, "1 node, after a crash", at_large(|it| it.crashed)),
+        restart(
+            &small,
+            "3 nodes, after a crash",
+            (three.crashed, valkey.crashed),
+        )
+        .with_at_most(5.0),
+    ];
+    rows.retain(|row| row.kontiki.is_some());
+    Ok(Table {
+        name: "kv-scale",
+        title: "Memory and restart",
+        method: format!(
+            "Keys take 16 B, and values {VALUE_BYTES} B of mostly random characters. Memory is the resident set,\n\
+             {rest} s after loading and its background work have ended. A restart lasts from starting the\n\
+             process to its first successful `GET`, with a warm page cache. A *crash* is a SIGKILL of\n\
+             all nodes, which then replay the log since their last checkpoint; a *shutdown* writes a\n\
+             checkpoint and leaves nothing to replay. Valkey replays its append-only file in both cases.\n\
+             The peers are {valkey} and {etcd}. Each figure is from one run.",
+            rest = REST.as_secs(),
+            valkey = Valkey.version(),
+            etcd = Etcd3.version(),
+        ),
+        rows,
+        command: format!("{} --keys {}", args.command_once(&[Rows::Scale]), args.keys),
+    })
+}
+
+fn measure(programs: &Programs, system: System, keys: u64) -> Result<Measured> {
+    eprintln!("{keys} keys: {}", system.name());
+    let mut running = programs.start(system)?;
+    programs.fill_random(&running, keys, VALUE_BYTES)?;
+    wait_until_idle(&running.pids());
+    thread::sleep(REST);
+    let megabytes = |pids: &[u32]| resident_bytes(pids) as f64 / 1e6;
+    let mut measured = Measured {
+        total: Some(megabytes(&running.pids())),
+        largest: running.pids().chunks(1).map(megabytes).reduce(f64::max),
+        ..Measured::default()
+    };
+    if system != Etcd3 {
+        running.kill()?;
+        measured.crashed = Some(restart(programs, &mut running, keys)?);
     }
-    if log_bytes < aim {
-        eprintln!(
-            "  note: the log stays at {log_bytes} bytes: the node cuts it before it is larger"
-        );
+    if matches!(system, Kontiki1 | Valkey) {
+        running.shut_down()?;
+        measured.stopped = Some(restart(programs, &mut running, keys)?);
     }
-    running.kill()?;
+    eprintln!("  {measured:?}");
+    Ok(measured)
+}
+
+/// Starts a stopped system, and returns the seconds until it served the key that was written last.
+fn restart(programs: &Programs, running: &mut Running, keys: u64) -> Result<f64> {
     let began = Instant::now();
-    programs.start_again(&mut running)?;
-    let port = running
-        .resp_port
-        .context("Kontiki speaks RESP")?
-        .to_string();
-    wait_until("kontiki", || {
-        let read = Command::new("redis-cli")
-            .args(["-p", &port, "get", "key:000000000042"])
-            .output()?;
-        Ok(read.stdout.starts_with(b"000000000000002a"))
+    programs.start_again(running)?;
+    let port = running.resp_port.context("the system speaks RESP")?;
+    let (key, start) = (
+        format!("key:{:012}", keys - 1),
+        format!("{:016x}", keys - 1),
+    );
+    wait_until("the first read", || {
+        Ok(ask(port, &["GET", &key]).is_ok_and(|value| value.starts_with(&start)))
     })?;
     let seconds = began.elapsed().as_secs_f64();
-    let size = Command::new("redis-cli")
-        .args(["-p", &port, "dbsize"])
-        .output()?;
-    let size = String::from_utf8_lossy(&size.stdout).trim().to_owned();
+    let size = ask(port, &["DBSIZE"])?;
     ensure!(
-        size == "1000000",
-        "after the restart there are {size} keys, not 1000000"
+        size == keys.to_string(),
+        "after the restart there are {size} keys, not {keys}"
     );
-    eprintln!("  serving after {seconds:.2} s, log of {log_bytes} bytes");
-    Ok(Restarted { seconds, log_bytes })
-}
-
-fn log_size(programs: &Programs, running: &Running) -> Result<u64> {
-    let status =
-        programs.kontiki_status(running.grpc.as_deref().context("Kontiki speaks gRPC")?)?;
-    let nodes = status
-        .pointer("/nodes")
-        .and_then(serde_json::Value::as_array);
-    let bytes = nodes
-        .into_iter()
-        .flatten()
-        .filter_map(|node| node.pointer("/disk/wal_bytes")?.as_u64());
-    bytes
-        .max()
-        .with_context(|| format!("`kontiki status --json` has no log size: {status}"))
+    Ok(seconds)
 }
