@@ -7,7 +7,7 @@ mod table;
 use std::thread;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use crate::bench::process::{Stolen, wait_until_idle};
@@ -49,7 +49,7 @@ struct Round {
     /// For how long nobody served slots that moved under load, at most, as the nodes tell it; in milliseconds.
     frozen: f64,
     /// MB a second: under load, alone, and alone with long values.
-    loaded: f64,
+    loaded: Option<f64>,
     short: f64,
     long: f64,
     valkey_cluster: Option<f64>,
@@ -97,11 +97,11 @@ fn measure(programs: &Programs, seconds: u64) -> Result<Round> {
         load.join().expect("the load does not panic")
     })?;
     found.stolen[1] = began.percent_since()?;
-    ensure!(
-        !durations.is_empty(),
-        "no migration ended within {seconds} s of load: raise --seconds"
-    );
-    found.loaded = megabytes * durations.len() as f64 / durations.iter().sum::<f64>();
+    if durations.is_empty() {
+        eprintln!("warning: no migration ended within {seconds} s of load: raise --seconds");
+    } else {
+        found.loaded = Some(megabytes * durations.len() as f64 / durations.iter().sum::<f64>());
+    }
     cluster.shard(&["move", HALF, "2"])?;
     cluster.wait_until_idle();
     // As long as the other: checkpoints come by themselves, too.

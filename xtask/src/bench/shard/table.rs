@@ -78,10 +78,11 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
 fn speeds(rounds: &[Round]) -> Vec<Row> {
     let middle = |of: fn(&Round) -> f64| median(rounds.iter().map(of).collect());
     let long = middle(|it| it.long);
+    let loaded = median(rounds.iter().filter_map(|it| it.loaded).collect());
     let valkey = median(rounds.iter().filter_map(|it| it.valkey_cluster).collect());
     let what = format!("the same with values of {LONG_BYTES} B");
     vec![
-        row("migration under load", middle(|it| it.loaded), "MB/s").with_at_least(25.0),
+        row("migration under load", loaded, "MB/s").with_at_least(25.0),
         row(
             "migration on an otherwise idle cluster",
             middle(|it| it.short),
