@@ -16,7 +16,7 @@ use indicatif::HumanBytes;
 use kv::store::{Location, Store};
 use kv_cli::backup::{CHUNKS_MAX, Checked, Place, check, chunks, write};
 use kv_core::{Reply, RestoreStep};
-use market_proto::v1::BackupChunk;
+use market_proto::v1::BackupPiece;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tonic::{Status, Streaming};
@@ -61,7 +61,7 @@ pub(crate) struct RestoreArgs {
 /// Writes the backup that `source` begins. Exit code 1 means that pictures were missing.
 pub(crate) async fn save(
     args: TargetArgs,
-    source: impl Future<Output = Result<Streaming<BackupChunk>>>,
+    source: impl Future<Output = Result<Streaming<BackupPiece>>>,
 ) -> Result<ExitCode> {
     let (place, force) = (Place::new(&args.to)?, args.force);
     let checked = place.clone();
