@@ -1,7 +1,8 @@
 //! What becomes of a snapshot when a disk can't do what it should, or pieces come twice or too late.
 
 use raft::{
-    ChunkRead, Config, HardState, Message, Raft, SnapshotAction, SnapshotFailure, SnapshotId, SnapshotOutcome,
+    ChunkRead, Config, HardState, Message, Raft, SnapshotAction, SnapshotFailure, SnapshotId,
+    SnapshotOutcome,
 };
 use stdx::Instant;
 
