@@ -9,7 +9,7 @@
 //! | [`controller`], [`controller_sync`] | create group 0, and keep its members those of the cluster |
 //! | [`change`] | configuration changes by administrators |
 //! | [`router`], [`parts`] | route requests; run cross-shard transactions |
-//! | [`batching`], [`cleanup`] | share transactions between clients; delete their decision records |
+//! | [`batching`], [`cleanup`], [`queues`] | share transactions between clients; delete their decision records |
 //! | [`tend`] | each leader's loop: migrations and abandoned transactions |
 //! | [`migration`], [`migration_source`], [`progress`], [`pace`] | slot migration, its progress and throttle |
 //! | [`members`], [`rules`], [`leaders`] | a group's replicas, lease policy, zones and leader |
@@ -38,6 +38,7 @@ mod migration_source;
 mod pace;
 pub(crate) mod parts;
 mod progress;
+mod queues;
 mod requests;
 mod restore;
 mod router;

@@ -114,7 +114,21 @@ pub(crate) fn recover(
             memory,
         });
     }
-    // The node may have ended while it was leaving others.
+    finish_leaving(data, &mut *log, |group| groups.contains_key(&group))?;
+    let home = recovered.remove(0);
+    Ok(Recovery {
+        log,
+        home,
+        others: recovered,
+    })
+}
+
+/// Removes the remains of groups that the node was leaving when it stopped.
+fn finish_leaving(
+    data: &DataDir,
+    log: &mut dyn Log,
+    is_logged: impl Fn(GroupId) -> bool,
+) -> Result<(), StartError> {
     for group in hosting::left_on_disk(data.path())? {
         let dir = group_dir(data.path(), group);
         left::clean_up(&dir).map_err(|source| StartError::Io {
@@ -122,17 +136,12 @@ pub(crate) fn recover(
             path: dir,
             source,
         })?;
-        if groups.contains_key(&group) {
+        if is_logged(group) {
             log.forget(group)?;
             log.sync()?;
         }
     }
-    let home = recovered.remove(0);
-    Ok(Recovery {
-        log,
-        home,
-        others: recovered,
-    })
+    Ok(())
 }
 
 pub(crate) fn make_snapshots_dir(group_dir: &Path) -> Result<PathBuf, StartError> {

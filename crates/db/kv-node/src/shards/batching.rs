@@ -4,16 +4,15 @@
 //! [`shard_core::route_shared`].
 
 use core::time::Duration;
-use std::collections::BTreeMap;
 
-use kv_core::{Batch, Reply};
-use parking_lot::Mutex;
+use kv_core::Batch;
 use shard_core::{route_shared, shareable_groups};
 use stdx::GroupId;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::parts::Across;
+use super::queues::{Outcome, Queue};
 use crate::error::ExecuteError;
 use crate::node::handle::ReplicaHandle;
 
@@ -24,20 +23,6 @@ const BYTES_MAX: usize = 256 << 10;
 /// The longest wait for the previous transaction. With distant nodes, several must be in flight.
 const WAIT_MAX: Duration = Duration::from_millis(4);
 
-/// `None` if the batch did not run.
-type Outcome = Option<Result<Vec<Reply>, ExecuteError>>;
-
-/// The next transaction of each set of groups. A task drains a queue for as long as it is here.
-#[derive(Debug, Default)]
-pub(super) struct Queues(Mutex<BTreeMap<Vec<GroupId>, Queue>>);
-
-#[derive(Debug, Default)]
-struct Queue {
-    batches: Vec<Batch>,
-    callers: Vec<oneshot::Sender<Outcome>>,
-    bytes: usize,
-}
-
 impl ReplicaHandle {
     /// Runs a batch in a shared transaction. `None` if it did not run, and must be routed.
     pub(super) async fn execute_shared(&self, batch: &Batch) -> Outcome {
@@ -45,7 +30,7 @@ impl ReplicaHandle {
         let groups = shareable_groups(batch, &shards.known()?.configuration)?;
         let (caller, outcome) = oneshot::channel();
         let is_first = {
-            let mut queues = shards.queues.0.lock();
+            let mut queues = shards.queues.transactions.lock();
             let queued = queues.get(&groups).map(|queue| queue.bytes);
             let bytes = queued.unwrap_or(0) + batch.bytes().len();
             if bytes > BYTES_MAX {
@@ -85,7 +70,7 @@ impl Drain {
 
     /// Empties the queue, or removes it if it is empty.
     fn take(&mut self) -> Option<Queue> {
-        let mut queues = self.handle.node().shards.queues.0.lock();
+        let mut queues = self.handle.node().shards.queues.transactions.lock();
         let queue = core::mem::take(queues.get_mut(self.groups.as_ref()?)?);
         if queue.batches.is_empty() {
             queues.remove(&self.groups.take()?);

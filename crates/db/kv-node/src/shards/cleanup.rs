@@ -6,7 +6,6 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use kv_core::Batch;
-use parking_lot::Mutex;
 use shard_core::{Coordinator as _, is_moving};
 use stdx::GroupId;
 use tokio::time::sleep;
@@ -20,13 +19,9 @@ const DELAY: Duration = Duration::from_millis(20);
 /// The most commands that wait. Further ones are sent at once.
 const COMMANDS_MAX: usize = 4_096;
 
-/// Commands that wait, each with its slot. A task will send them unless there are none.
-#[derive(Debug, Default)]
-pub(super) struct Cleanup(Mutex<Vec<(u16, Batch)>>);
-
 /// Sends an idempotent command to the group that serves a slot, soon.
 pub(super) fn defer(handle: &ReplicaHandle, slot: u16, command: Batch) {
-    let mut waiting = handle.node().shards.cleanup.0.lock();
+    let mut waiting = handle.node().shards.queues.cleanup.lock();
     if waiting.len() >= COMMANDS_MAX {
         drop(waiting);
         return Across(handle).tell(slot, command);
@@ -40,7 +35,7 @@ pub(super) fn defer(handle: &ReplicaHandle, slot: u16, command: Batch) {
 
 async fn send_all(handle: ReplicaHandle) {
     sleep(DELAY).await;
-    let waiting = core::mem::take(&mut *handle.node().shards.cleanup.0.lock());
+    let waiting = core::mem::take(&mut *handle.node().shards.queues.cleanup.lock());
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (slot, command) in waiting {
         let group = Across(&handle).holder(slot, 0);

@@ -13,7 +13,8 @@ use stdx::GroupId;
 use tokio::sync::watch;
 
 use crate::ids::HOME_GROUP;
-use crate::shards::{batching, cleanup, requests};
+use crate::shards::queues::Queues;
+use crate::shards::requests;
 
 /// What is counted for each group that this node leads.
 pub(super) type Journeys = Mutex<BTreeMap<GroupId, Journey>>;
@@ -34,8 +35,7 @@ pub(crate) struct Shards {
     /// Rings when any of this changes, or group 0 begins here.
     pub(super) news: watch::Sender<()>,
     pub(crate) requests: requests::Requests,
-    pub(super) queues: batching::Queues,
-    pub(super) cleanup: cleanup::Cleanup,
+    pub(super) queues: Queues,
     pub(super) journeys: Journeys,
     /// Whether clients were there when slots last moved.
     pub(super) had_company: AtomicBool,
@@ -54,8 +54,7 @@ impl Default for Shards {
             seen: AtomicU64::new(0),
             news: watch::Sender::new(()),
             requests: requests::Requests::default(),
-            queues: batching::Queues::default(),
-            cleanup: cleanup::Cleanup::default(),
+            queues: Queues::default(),
             journeys: Journeys::default(),
             had_company: AtomicBool::new(true),
             turn: tokio::sync::Mutex::default(),
