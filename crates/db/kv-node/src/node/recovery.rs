@@ -78,12 +78,8 @@ pub(crate) fn recover(
     let mut loaded_bytes = 0;
     for (group, _) in &hosted {
         let dir = group_dir(data.path(), *group);
-        let left = |total: ByteSize| ByteSize::bytes(total.get().saturating_sub(loaded_bytes));
-        let memory = left(config.engine_memory);
-        let eager = left(EAGER_BYTES_MAX).min(memory);
-        let engine = open_engine_lazily(config, &dir.join("engine"), *group, memory, eager)?;
+        let engine = start_engine(config, &dir.join("engine"), *group, loaded_bytes)?;
         loaded_bytes += engine.stats().resident_bytes;
-        engine.warm_up_in_background();
         let snapshots = make_snapshots_dir(&dir)?;
         if let Some(installation) = snapshot::pending_installation(&snapshots, &*engine)? {
             let base_index = groups.get(group).map_or(LogIndex::ZERO, |it| it.base.index);
@@ -192,6 +188,21 @@ fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
         }
     }
     Ok(())
+}
+
+/// Opens an engine after others have loaded so many bytes, and starts its warm-up.
+fn start_engine(
+    config: &Config,
+    dir: &Path,
+    group: GroupId,
+    loaded_bytes: u64,
+) -> Result<Arc<dyn Engine>, StartError> {
+    let left = |total: ByteSize| ByteSize::bytes(total.get().saturating_sub(loaded_bytes));
+    let memory = left(config.engine_memory);
+    let eager = left(EAGER_BYTES_MAX).min(memory);
+    let engine = open_engine_lazily(config, dir, group, memory, eager)?;
+    engine.warm_up_in_background();
+    Ok(engine)
 }
 
 /// Opens an engine and reads all its records, which finds any corruption.
