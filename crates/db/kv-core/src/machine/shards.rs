@@ -1,6 +1,7 @@
 //! A group's sharding state: its slots and its prepared transactions. See [`crate::shards`].
 
 mod halt;
+mod last_shifts;
 mod parts;
 mod slot_lock;
 
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use self::halt::Halt;
+use self::last_shifts::LastShifts;
 use self::slot_lock::SlotLock;
 use super::StateMachine;
 use crate::changes::Change;
@@ -39,7 +41,7 @@ pub(super) struct Shards {
     /// The slots that are served.
     pub(super) here: SlotSet,
     /// For each slot the last shift that gave or took it.
-    pub(super) last: Vec<u64>,
+    pub(super) last: LastShifts,
     /// Shifts that aren't over, by number.
     pub(super) underway: BTreeMap<u64, Passage>,
     /// Parts that aren't finished, by the command's name.
@@ -97,7 +99,7 @@ impl Shards {
     fn new(here: SlotSet) -> Self {
         Self {
             here,
-            last: vec![0; usize::from(SLOT_COUNT)],
+            last: LastShifts::default(),
             underway: BTreeMap::new(),
             parts: BTreeMap::new(),
             keys: BTreeSet::new(),
@@ -154,13 +156,11 @@ impl Shards {
 
     /// Whether a shift may have its turn at these slots: no later one had.
     fn is_due(&self, id: u64, slots: &SlotSet) -> bool {
-        slots.iter().all(|slot| self.last[usize::from(slot)] < id)
+        slots.iter().all(|slot| self.last.of(slot) < id)
     }
 
     fn end(&mut self, id: u64, slots: &SlotSet) {
-        slots
-            .iter()
-            .for_each(|slot| self.last[usize::from(slot)] = id);
+        self.last.set(slots, id);
         self.underway.remove(&id);
     }
 
@@ -209,12 +209,7 @@ impl Shards {
 
     pub(super) fn encode(&self, buf: &mut BytesMut) {
         self.here.encode(buf);
-        let runs: Vec<_> = self.last.chunk_by(|a, b| a == b).collect();
-        put_number(buf, runs.len() as u64);
-        for run in runs {
-            put_number(buf, run.len() as u64);
-            put_number(buf, run[0]);
-        }
+        self.last.encode(buf);
         put_number(buf, self.underway.len() as u64);
         for (id, passage) in &self.underway {
             put_number(buf, *id);
@@ -234,19 +229,7 @@ impl Shards {
 
     pub(super) fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         let mut shards = Self::new(SlotSet::decode(input)?);
-        shards.last.clear();
-        for _ in 0..take_number(input, "runs of slots")? {
-            let length = take_number(input, "a run of slots")?;
-            let id = take_number(input, "a shift")?;
-            let length = usize::try_from(length).unwrap_or(usize::MAX);
-            if length > usize::from(SLOT_COUNT) - shards.last.len() {
-                return Err(unknown("run of slots", length as u64));
-            }
-            shards.last.extend(std::iter::repeat_n(id, length));
-        }
-        if shards.last.len() != usize::from(SLOT_COUNT) {
-            return Err(unknown("number of slots", shards.last.len() as u64));
-        }
+        shards.last = LastShifts::decode(input)?;
         for _ in 0..take_number(input, "shifts")? {
             let id = take_number(input, "a shift")?;
             let slots = SlotSet::decode(input)?;
@@ -534,7 +517,7 @@ impl StateMachine {
             },
             ShiftStep::Take => {
                 let shards = self.shards_mut();
-                done(shards.serve(id, Phase::Sealed) || shards.last.contains(&id))
+                done(shards.serve(id, Phase::Sealed) || shards.last.contains(id))
             }
             ShiftStep::Freeze { slots } => self.shards_mut().freeze(id, slots),
             ShiftStep::Thaw => done(self.shards_mut().serve(id, Phase::Frozen)),

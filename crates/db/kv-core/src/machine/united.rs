@@ -32,7 +32,7 @@ impl StateMachine {
                 continue;
             };
             for slot in shards.here.iter() {
-                claim(slot, (shards.last[usize::from(slot)], 3));
+                claim(slot, (shards.last.of(slot), 3));
             }
             for (id, passage) in &shards.underway {
                 let progress = match passage.phase {
