@@ -75,6 +75,8 @@ pub struct Recording {
     chains: Chains,
     /// The unused rest of the current piece. See [`PIECE_BYTES`].
     piece: BytesMut,
+    /// The size of that piece. It doubles, so that a group with few changes takes little memory.
+    piece_bytes: usize,
     events: EventFilter,
     /// The writes to slots that a migration is copying.
     touched: Option<Box<Touched>>,
@@ -109,7 +111,7 @@ pub struct Touched {
 const VALUE_LENGTH_AT: usize = 1 + 8 + 4;
 const FRONT: usize = VALUE_LENGTH_AT + 4;
 
-/// Entries with at most [`SHARED_BYTES_MAX`] of changes share pieces of memory of this size.
+/// Entries with at most [`SHARED_BYTES_MAX`] of changes share pieces of memory up to this size.
 const PIECE_BYTES: usize = 64 << 10;
 const SHARED_BYTES_MAX: usize = PIECE_BYTES / 16;
 
@@ -244,7 +246,8 @@ impl Recording {
             Bytes::copy_from_slice(&self.changes)
         } else {
             if self.piece.capacity() < self.changes.len() {
-                self.piece = BytesMut::with_capacity(PIECE_BYTES);
+                self.piece_bytes = (2 * self.piece_bytes).clamp(self.changes.len(), PIECE_BYTES);
+                self.piece = BytesMut::with_capacity(self.piece_bytes);
             }
             self.piece.extend_from_slice(&self.changes);
             self.piece.split().freeze()

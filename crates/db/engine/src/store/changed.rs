@@ -39,7 +39,9 @@ impl Store {
     pub(super) fn note_changed(&mut self, changed: Changed) {
         match self.changed.last_mut() {
             Some(piece) if piece.len() < CHANGED_PIECE => piece.push(changed),
-            _ => {
+            // The first piece grows, so that a group with few changes takes little memory.
+            None => self.changed.push(vec![changed]),
+            Some(_) => {
                 let mut piece = Vec::with_capacity(CHANGED_PIECE);
                 piece.push(changed);
                 self.changed.push(piece);
