@@ -282,7 +282,7 @@ fn what_is_written_of_slots_that_are_copied_is_noted() {
 #[test]
 fn the_changes_of_many_entries_share_their_memory() {
     let mut changes = Recording::default();
-    let entries: Vec<_> = (1..=100)
+    let entries: Vec<_> = (1..=255)
         .map(|version| {
             changes.push(Change::Deleted {
                 key: b"key",
@@ -292,5 +292,9 @@ fn the_changes_of_many_entries_share_their_memory() {
         })
         .collect();
     let are_neighbours = |two: &[bytes::Bytes]| two[0].as_ptr_range().end == two[1].as_ptr();
-    assert!(entries.windows(2).all(are_neighbours));
+    // Each piece has room for twice as many as the one before.
+    for count in [2, 4, 8, 16, 32, 64, 128] {
+        let piece = &entries[count - 1..2 * count - 1];
+        assert!(piece.windows(2).all(are_neighbours), "{count}");
+    }
 }
