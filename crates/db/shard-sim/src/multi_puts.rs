@@ -3,18 +3,24 @@
 //! Each one writes keys of its own, so a later read shows what became of it. Some also write a key
 //! that all clients contend for.
 
+use core::time::Duration;
+
 use kv_core::{Batch, Command, Reply, ReplyError, Transaction};
 use shard_core::{Order, route, route_shared};
 
 use crate::coordinator::{Router, retry_until_reply};
-use crate::{Lost, Shared, lock, turn};
+use crate::{Lost, Shared, lock, rest};
 
 /// The keys of one command, beside the contended ones.
-const KEYS: usize = 4;
+const KEYS: usize = 3;
 
 /// The most batches in one transaction, and commands in one batch.
-const BATCHES_MAX: usize = 3;
-const COMMANDS_MAX: usize = 3;
+const BATCHES_MAX: usize = 2;
+const COMMANDS_MAX: usize = 2;
+
+/// The longest pause between two transactions. It bounds the number of keys: simulated migrations
+/// move two in an entry, and must end soon after the faults do.
+const PAUSE_MAX: Duration = Duration::from_millis(400);
 
 const CONTENDED: [&str; 2] = ["contended-a", "contended-b"];
 
@@ -23,7 +29,8 @@ pub(crate) async fn write(world: Shared, client: usize) {
     lock(&world).busy += 1;
     let mut replies = Vec::new();
     while !lock(&world).is_calm {
-        turn().await;
+        let pause = lock(&world).prng.duration(Duration::ZERO..PAUSE_MAX);
+        rest(&world, pause).await;
         let (mut batches, mut nth) = (Vec::new(), replies.len());
         let count = 1 + lock(&world).prng.index(BATCHES_MAX);
         for _ in 0..count {

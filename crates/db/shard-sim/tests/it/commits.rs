@@ -75,8 +75,11 @@ fn multi_puts_that_share_a_transaction_are_atomic_and_errors_keep_their_promise(
 fn each_planted_bug_of_parallel_commits_is_found() {
     for planted in [Planted::OneRecordAsked, Planted::CommitUnrecorded] {
         for run in [run_bank, run_multi_puts] {
-            let is_found = (0..SEEDS).any(|seed| run(seed, Some(planted)).is_err());
-            assert!(is_found, "{planted:?} is not found in {SEEDS} seeds");
+            let found = (0..SEEDS).find_map(|seed| run(seed, Some(planted)).err());
+            let why = found.unwrap_or_else(|| panic!("{planted:?} is not found in {SEEDS} seeds"));
+            println!("{planted:?}: {why}");
+            // A client's check must be what fails, not a timeout of the simulator.
+            assert!(!why.contains("came to rest"), "{planted:?}: {why}");
         }
     }
 }
