@@ -1,58 +1,83 @@
-//! A boxed byte slice whose handle takes 12 bytes instead of 16.
+//! A boxed byte slice whose handle takes 8 bytes instead of 16.
 //!
-//! The hash tables have up to 2.3 buckets per record, so this saves up to 9 bytes per key. A
-//! pointer alone would save more, but the length would then be behind a cache miss, and the lines
-//! of a record could not be requested together.
+//! The hash tables have up to 2.3 buckets per record, so this saves up to 18 bytes per key. The
+//! length shares a word with the address. In the allocation it would be behind a cache miss, and the
+//! lines of a record could not be requested together.
 
 #![expect(unsafe_code, reason = "a `Box` always has a length of 64 bits")]
 
 use core::mem::ManuallyDrop;
+use core::num::NonZeroU64;
 use core::ops::{Deref, DerefMut};
-use core::ptr::NonNull;
+use core::ptr::{slice_from_raw_parts_mut, with_exposed_provenance_mut};
 
-/// The parts of a `Box<[u8]>`, which this value owns.
-#[repr(C, packed(4))]
-pub(crate) struct SlimBytes {
-    start: NonNull<u8>,
-    len: u32,
-}
+/// The low bits of a direct handle: the length, and a set bit.
+const LOW_BITS: u32 = 16;
+const DIRECT_LEN_MAX: usize = (1 << (LOW_BITS - 1)) - 1;
 
-// SAFETY: it is a `Box<[u8]>` in another layout.
-unsafe impl Send for SlimBytes {}
-// SAFETY: as above.
-unsafe impl Sync for SlimBytes {}
+/// Owns a `Box<[u8]>`.
+///
+/// An odd value is *direct*: it holds the box's address and length. If those do not fit, the value
+/// is the address of a `Box<Box<[u8]>>`, which is even.
+pub(crate) struct SlimBytes(NonZeroU64);
 
 impl SlimBytes {
     /// Edits the bytes as a vector without spare capacity.
     #[inline]
     pub(crate) fn edit(&mut self, edit: impl FnOnce(&mut Vec<u8>)) {
         let old = ManuallyDrop::new(core::mem::replace(self, Vec::new().into()));
-        // SAFETY: these are the parts of a box, and `old` is neither used again nor dropped.
-        let mut bytes = unsafe { Box::from_raw(old.slice().as_ptr()) }.into_vec();
+        // SAFETY: `old` is neither used again nor dropped.
+        let mut bytes = unsafe { old.take() }.into_vec();
         edit(&mut bytes);
         *self = bytes.into();
     }
 
+    /// The slice of a direct handle, or the box that holds the slice.
     #[inline]
-    const fn slice(&self) -> NonNull<[u8]> {
-        NonNull::slice_from_raw_parts(self.start, self.len as usize)
+    #[expect(clippy::cast_possible_truncation, reason = "each part was a `usize`")]
+    fn parts(&self) -> Result<*mut [u8], *mut Box<[u8]>> {
+        let word = self.0.get();
+        if word & 1 == 0 {
+            return Err(with_exposed_provenance_mut(word as usize));
+        }
+        let start = with_exposed_provenance_mut((word >> LOW_BITS) as usize);
+        let len = (word >> 1) as usize & DIRECT_LEN_MAX;
+        Ok(slice_from_raw_parts_mut(start, len))
+    }
+
+    /// # Safety
+    ///
+    /// `self` must not be used or dropped afterwards.
+    #[inline]
+    unsafe fn take(&self) -> Box<[u8]> {
+        match self.parts() {
+            // SAFETY: it came from `Box::into_raw`, and the caller gives up the only owner.
+            Ok(slice) => unsafe { Box::from_raw(slice) },
+            // SAFETY: as above.
+            Err(holder) => *unsafe { Box::from_raw(holder) },
+        }
     }
 }
 
 impl From<Vec<u8>> for SlimBytes {
     #[inline]
     fn from(bytes: Vec<u8>) -> Self {
-        let len = u32::try_from(bytes.len()).expect("the limits are far below 4 GiB");
-        let start = NonNull::from(Box::leak(bytes.into_boxed_slice())).cast();
-        Self { start, len }
+        let bytes = bytes.into_boxed_slice();
+        let (address, len) = (bytes.as_ptr().addr() as u64, bytes.len());
+        let word = if len <= DIRECT_LEN_MAX && address.leading_zeros() >= LOW_BITS {
+            (Box::into_raw(bytes).expose_provenance() as u64) << LOW_BITS | (len as u64) << 1 | 1
+        } else {
+            Box::into_raw(Box::new(bytes)).expose_provenance() as u64
+        };
+        Self(NonZeroU64::new(word).expect("a box is not at address zero"))
     }
 }
 
 impl Drop for SlimBytes {
     #[inline]
     fn drop(&mut self) {
-        // SAFETY: these are the parts of a box that nothing else owns.
-        drop(unsafe { Box::from_raw(self.slice().as_ptr()) });
+        // SAFETY: this is the last use.
+        drop(unsafe { self.take() });
     }
 }
 
@@ -61,16 +86,24 @@ impl Deref for SlimBytes {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        // SAFETY: the box lives as long as `self`, which is borrowed.
-        unsafe { self.slice().as_ref() }
+        match self.parts() {
+            // SAFETY: the box lives as long as `self`, which is borrowed.
+            Ok(slice) => unsafe { &*slice },
+            // SAFETY: as above.
+            Err(holder) => unsafe { &*holder },
+        }
     }
 }
 
 impl DerefMut for SlimBytes {
     #[inline]
     fn deref_mut(&mut self) -> &mut [u8] {
-        // SAFETY: the box lives as long as `self`, which is borrowed exclusively.
-        unsafe { self.slice().as_mut() }
+        match self.parts() {
+            // SAFETY: the box lives as long as `self`, which is borrowed exclusively.
+            Ok(slice) => unsafe { &mut *slice },
+            // SAFETY: as above.
+            Err(holder) => unsafe { &mut *holder },
+        }
     }
 }
 
@@ -92,7 +125,7 @@ mod tests {
 
     #[test]
     fn it_is_small_and_a_clone_has_its_own_bytes() {
-        assert_eq!(size_of::<SlimBytes>(), size_of::<usize>() + 4);
+        assert_eq!(size_of::<Option<SlimBytes>>(), 8);
         let mut bytes = SlimBytes::from(b"abc".to_vec());
         let copy = bytes.clone();
         bytes[0] = b'x';
@@ -100,5 +133,18 @@ mod tests {
         assert_eq!((&*bytes, &*copy), (&b"xbcde"[..], &b"abc"[..]));
         bytes.edit(Vec::clear);
         assert!(bytes.clone().is_empty());
+    }
+
+    #[test]
+    fn bytes_survive_every_change_of_representation() {
+        let (mut bytes, mut model) = (SlimBytes::from(Vec::new()), Vec::new());
+        let edge = DIRECT_LEN_MAX;
+        for (fill, len) in (1..).zip([edge, edge + 1, 3 * edge, edge + 1, edge, 1, 2 * edge]) {
+            bytes.edit(|it| it.resize(len, fill));
+            model.resize(len, fill);
+            (bytes[len - 1], model[len - 1]) = (0, 0);
+            assert!(*bytes == *model && *bytes.clone() == *model);
+            assert!(len <= edge || bytes.parts().is_err());
+        }
     }
 }
