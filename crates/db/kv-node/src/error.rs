@@ -7,6 +7,8 @@ pub use group_core::{AdminError, ExecuteError, ReadError};
 pub(crate) use stdx::error::describe;
 use thiserror::Error;
 
+use crate::features::level::Feature;
+
 /// Why a node could not start. Each message says what to do.
 #[derive(Debug, Error)]
 pub enum StartError {
@@ -54,7 +56,8 @@ pub enum StartError {
     /// The directory may hold formats that this node does not support.
     #[error(
         "the data directory {} requires feature level {required}, but this node supports at most \
-         level {supported}: run a newer release, or raise --max-feature-level", dir.display()
+         level {supported}: {}", dir.display(),
+        if *required > Feature::LEVEL_MAX { "run a newer release" } else { "raise --max-feature-level" }
     )]
     FeatureLevel {
         /// The directory.

@@ -123,7 +123,10 @@ impl Features {
         self.enabled.store(next.enabled, Ordering::Release);
         self.is_founding.store(next.is_founding, Ordering::Release);
         if next.enabled > before.enabled && !before.is_founding {
-            tracing::info!("feature level {} is enabled", next.enabled);
+            tracing::info!(
+                "feature level {} is enabled: releases without it can no longer open this data directory",
+                next.enabled
+            );
         }
     }
 

@@ -215,10 +215,18 @@ async fn transfer_leadership(handle: ReplicaHandle, limit: Duration) {
     if snapshot.role != Role::Leader || !snapshot.membership.voters.iter().any(is_other) {
         return;
     }
-    match timeout(limit, handle.transfer(None)).await {
+    let (group, outcome) = (
+        handle.replica.group,
+        timeout(limit, handle.transfer(None)).await,
+    );
+    let live = handle.transport.live_nodes();
+    let is_last = !(snapshot.membership.voters.iter()).any(|it| is_other(it) && live.contains(it));
+    match outcome {
         Ok(Ok(leader)) => tracing::info!("handed leadership to {leader}"),
-        Ok(Err(error)) => tracing::warn!("could not hand leadership over: {error}"),
-        Err(_) => tracing::warn!("could not hand leadership over in time"),
+        // The whole cluster is being stopped, or is unavailable already.
+        _ if is_last => {}
+        Ok(Err(error)) => tracing::warn!("could not transfer the leadership of {group}: {error}"),
+        Err(_) => tracing::warn!("could not transfer the leadership of {group} in time"),
     }
 }
 
