@@ -125,7 +125,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
                 data_dir.display()
             );
         }
-        memory::manage(|| handle.monitor().applied_bytes()).await;
+        memory::manage(&handle).await;
     };
     let mut together = false;
     let failure = tokio::select! {

@@ -7,6 +7,7 @@
 use core::pin::pin;
 use core::time::Duration;
 
+use kv::node::Handle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -19,6 +20,11 @@ const BURST_BYTES_MIN: u64 = 64 << 10;
 
 /// A burst ends after this many intervals with fewer.
 const BURST_END: u32 = 20;
+
+/// After a burst, the node's threads release their cached memory at this period, and this often:
+/// checkpoints and the watch history free theirs seconds later.
+const TRIM_PERIOD: u32 = 10;
+const TRIM_COUNT: u32 = 30;
 
 /// Detects the beginning and the end of bursts. A warm-up counts as one.
 struct Bursts {
@@ -43,17 +49,21 @@ pub(super) async fn start_small<T>(start: impl Future<Output = T>) -> T {
     start.await
 }
 
-/// Runs forever. `applied_bytes` counts those of the node's log entries.
-pub(super) async fn manage(applied_bytes: impl Fn() -> u64) {
+/// Runs forever.
+pub(super) async fn manage(node: &Handle) {
     let (mut bursts, mut ticks) = (Bursts::NONE, interval(INTERVAL));
     allocator::allow_huge_pages(false);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if let Some(is_burst) = bursts.observe(applied_bytes(), engine::is_warming_up()) {
+        let applied_bytes = node.monitor().applied_bytes();
+        if let Some(is_burst) = bursts.observe(applied_bytes, engine::is_warming_up()) {
             allocator::allow_huge_pages(is_burst);
         }
         allocator::release_free_memory();
+        if bursts.is_trim_due() {
+            node.admin().run_on_threads(allocator::release_free_memory);
+        }
     }
 }
 
@@ -62,6 +72,13 @@ impl Bursts {
         applied_bytes: 0,
         quiet_intervals: BURST_END,
     };
+
+    const fn is_trim_due(&self) -> bool {
+        match self.quiet_intervals.checked_sub(BURST_END) {
+            Some(since) => since % TRIM_PERIOD == 0 && since / TRIM_PERIOD < TRIM_COUNT,
+            None => false,
+        }
+    }
 
     /// Ends an interval. Returns `Some(true)` if a burst begins, and `Some(false)` if one ends.
     const fn observe(&mut self, applied_bytes: u64, is_loading: bool) -> Option<bool> {
@@ -84,6 +101,19 @@ impl Bursts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn threads_are_left_alone_during_a_burst_and_long_after_it() {
+        let mut bursts = Bursts::NONE;
+        let due: Vec<u32> = (0..1_000)
+            .filter(|nth| {
+                bursts.observe(0, *nth <= 100);
+                bursts.is_trim_due()
+            })
+            .collect();
+        let expected = (0..TRIM_COUNT).map(|nth| 100 + BURST_END + nth * TRIM_PERIOD);
+        assert_eq!(due, expected.collect::<Vec<_>>());
+    }
 
     #[test]
     fn a_burst_outlasts_a_short_pause() {

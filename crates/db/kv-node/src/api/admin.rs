@@ -11,6 +11,7 @@ use crate::api::backup::{BackupSource, Data};
 use crate::api::database::Database;
 use crate::error::{AdminError, ExecuteError};
 use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::Control;
 use crate::node::shared::ShutdownMode;
 use crate::shards::ShardError;
 use crate::shards::supply::SupplyError;
@@ -22,6 +23,12 @@ pub struct Admin {
 }
 
 impl Admin {
+    /// Calls a short function soon on the Raft thread and on the log thread. An allocator releases
+    /// the memory that a thread has cached only on that thread.
+    pub fn run_on_threads(&self, task: fn()) {
+        self.home.node().inbox.control(Control::Run(task));
+    }
+
     /// Removes a node from the cluster, learner or voter.
     ///
     /// # Errors

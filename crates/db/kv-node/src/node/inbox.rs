@@ -80,6 +80,8 @@ pub(crate) enum Control {
     Host(Box<Group>),
     /// Other nodes have the group.
     Leaving(GroupId, Step),
+    /// Call this here, and on the log thread.
+    Run(fn()),
     /// Refuse new work, answer what waits, stop.
     Stop,
 }

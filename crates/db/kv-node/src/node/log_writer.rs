@@ -36,6 +36,8 @@ pub(crate) enum Job {
     ShowCommit(GroupId, LogIndex),
     /// What the log keeps for later goes, too.
     SaveRoom,
+    /// See [`Control::Run`].
+    Run(fn()),
     /// This node has left the group; the answer comes when the log has forgotten it.
     Forget(GroupId, oneshot::Sender<()>),
 }
@@ -107,7 +109,7 @@ impl LogQueue {
             .extract_if(.., |job| matches!(job, Job::Compact(..)));
         let cuts = cuts.filter_map(|job| match job {
             Job::Compact(group, base) => Some((group, base)),
-            Job::Persist(..) | Job::ShowCommit(..) | Job::SaveRoom | Job::Forget(..) => None,
+            _ => None,
         });
         cuts.collect()
     }
@@ -200,6 +202,7 @@ impl LogWriter {
                 Job::Persist(group, persist) => persists.push((group, persist)),
                 Job::Compact(group, base) => self.cuts.push((group, base)),
                 Job::SaveRoom => self.room.is_short = true,
+                Job::Run(task) => task(),
                 Job::Forget(group, answer) => self.left.push((group, answer)),
             }
         }

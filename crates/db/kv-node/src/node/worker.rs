@@ -397,6 +397,10 @@ impl Worker {
             }
             Control::Host(group) => self.groups.insert(*group),
             Control::Leaving(id, step) => self.leave(id, step),
+            Control::Run(task) => {
+                task();
+                self.writes.push(Job::Run(task));
+            }
             Control::Stop => {
                 // Each group returns its read lease.
                 self.groups.wake_all();
