@@ -5,10 +5,9 @@ use bytes::Bytes;
 use kontiki::kv_client::KvClient as Kontiki;
 use kontiki::operation::Operation as Kind;
 use kv_proto::kv::v1 as kontiki;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::pipe::Pipe;
 use crate::session::Session;
 use crate::{System, key, value};
 
@@ -20,30 +19,6 @@ use etcd::kv_client::KvClient as Etcd;
 
 /// Operations in one call of [`System::KontikiBatch`].
 pub const BATCH: u64 = 100;
-
-/// One call that carries one request after another.
-#[derive(Debug)]
-pub struct Pipe {
-    requests: mpsc::Sender<kontiki::BatchRequest>,
-    responses: tonic::Streaming<kontiki::BatchResponse>,
-}
-
-impl Pipe {
-    async fn run(&mut self, kind: Kind) -> Result<(), tonic::Status> {
-        check(self.ask(kind).await?)
-    }
-
-    /// Sends one operation and waits for its answer.
-    pub async fn ask(&mut self, kind: Kind) -> Result<kontiki::BatchResponse, tonic::Status> {
-        let operations = vec![kontiki::Operation {
-            operation: Some(kind),
-        }];
-        let gone = || tonic::Status::unavailable("the call has ended");
-        let request = kontiki::BatchRequest { operations };
-        self.requests.send(request).await.map_err(|_| gone())?;
-        self.responses.message().await?.ok_or_else(gone)
-    }
-}
 
 pub fn check(reply: kontiki::BatchResponse) -> Result<(), tonic::Status> {
     for result in reply.results {
@@ -73,6 +48,10 @@ impl Client {
             System::Kontiki => Self::Kontiki(Kontiki::new(channel)),
             System::KontikiBatch => Self::KontikiBatch(Kontiki::new(channel)),
             System::KontikiPipeline => Self::KontikiPipeline(Kontiki::new(channel), None),
+            System::KontikiSharedPipeline => {
+                let client = Kontiki::new(channel);
+                Self::KontikiPipeline(client.clone(), Some(Pipe::shared(client).await?))
+            }
             System::Etcd => Self::Etcd(Etcd::new(channel)),
             System::Resp => bail!("RESP is loaded with redis-benchmark, or `fill`"),
         })
@@ -84,18 +63,12 @@ impl Client {
             Self::Kontiki(client) => Self::Kontiki(client.clone()),
             Self::KontikiBatch(client) => Self::KontikiBatch(client.clone()),
             Self::Etcd(client) => Self::Etcd(client.clone()),
-            Self::KontikiPipeline(client, _) => {
-                let mut client = client.clone();
-                let (requests, stream) = mpsc::channel(1);
-                let responses = client.pipeline(ReceiverStream::new(stream)).await?;
-                let responses = responses.into_inner();
-                Self::KontikiPipeline(
-                    client,
-                    Some(Pipe {
-                        requests,
-                        responses,
-                    }),
-                )
+            Self::KontikiPipeline(client, pipe) => {
+                let pipe = match pipe {
+                    Some(Pipe::Shared(requests)) => Pipe::Shared(requests.clone()),
+                    _ => Pipe::own(client.clone()).await?,
+                };
+                Self::KontikiPipeline(client.clone(), Some(pipe))
             }
         })
     }

@@ -21,6 +21,7 @@ mod fill;
 mod listing;
 mod locks;
 mod pairs;
+mod pipe;
 mod run;
 mod session;
 mod single;
@@ -81,6 +82,8 @@ enum System {
     KontikiBatch,
     /// `kontiki.kv.v1.Kv/Pipeline`: one call a client, one operation in each message.
     KontikiPipeline,
+    /// The same, with one call for all clients of a connection.
+    KontikiSharedPipeline,
     /// `etcdserverpb.KV`.
     Etcd,
     /// Redis's protocol; for `fill` and `ycsb` only.

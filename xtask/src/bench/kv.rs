@@ -64,6 +64,7 @@ enum Load {
     Pairs,
     GrpcPut,
     GrpcPipeline,
+    GrpcSharedPipeline,
     GrpcBatch,
     /// Three keys are compared and put.
     Transaction,
@@ -74,7 +75,12 @@ enum Load {
 }
 
 impl Load {
-    const GRPC: [Self; 3] = [Self::GrpcPut, Self::GrpcPipeline, Self::GrpcBatch];
+    const GRPC: [Self; 4] = [
+        Self::GrpcPut,
+        Self::GrpcPipeline,
+        Self::GrpcSharedPipeline,
+        Self::GrpcBatch,
+    ];
 
     const PROMISED: [Self; 3] = [Self::Transaction, Self::TransactionPipeline, Self::Lock];
 
@@ -83,7 +89,7 @@ impl Load {
         let mut loads = resp::loads(system);
         match system {
             System::Etcd3 => loads.extend([Self::GrpcPut, Self::Transaction, Self::Lock]),
-            System::Kontiki3 => loads.extend([Self::GRPC, Self::PROMISED].concat()),
+            System::Kontiki3 => loads.extend(Self::GRPC.into_iter().chain(Self::PROMISED)),
             System::Kontiki1 | System::Sharded | System::Valkey => {}
         }
         loads.extend(Work::of(system).into_iter().map(Self::Collection));
@@ -95,7 +101,9 @@ impl Load {
     const fn rows(self) -> Rows {
         match self {
             Self::Resp(..) | Self::Pairs => Rows::Resp,
-            Self::GrpcPut | Self::GrpcPipeline | Self::GrpcBatch => Rows::Puts,
+            Self::GrpcPut | Self::GrpcPipeline | Self::GrpcSharedPipeline | Self::GrpcBatch => {
+                Rows::Puts
+            }
             Self::Transaction | Self::TransactionPipeline => Rows::Transactions,
             Self::Lock => Rows::Locks,
             Self::Collection(_) => Rows::Collections,
@@ -336,6 +344,7 @@ fn loader_words(running: &Running, load: Load) -> Result<String> {
         (System::Etcd3, _) => "etcd",
         (_, Load::GrpcBatch) => "kontiki-batch",
         (_, Load::GrpcPipeline | Load::TransactionPipeline) => "kontiki-pipeline",
+        (_, Load::GrpcSharedPipeline) => "kontiki-shared-pipeline",
         _ => "kontiki",
     };
     let grpc = running.grpc.as_deref().context("the system speaks gRPC")?;

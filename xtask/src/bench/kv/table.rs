@@ -1,7 +1,7 @@
 //! Rows that compare two loads, and the tables of gRPC puts and of a baseline.
 
 use crate::bench::BenchArgs;
-use crate::bench::kv::Load::{self, GrpcBatch, GrpcPipeline, GrpcPut};
+use crate::bench::kv::Load::{self, GrpcBatch, GrpcPipeline, GrpcPut, GrpcSharedPipeline};
 use crate::bench::kv::{GRPC_CLIENTS, GRPC_CONNECTIONS, Results, SECONDS, VALUE_BYTES};
 use crate::bench::measure::Sample;
 use crate::bench::report::{Row, Table, median};
@@ -95,7 +95,12 @@ pub(super) fn puts(args: &BenchArgs, results: &Results) -> Table {
     };
     let cases = [
         ("unary calls", GrpcPut, None),
-        ("`Pipeline`", GrpcPipeline, Some(10.0)),
+        ("a `Pipeline` stream per client", GrpcPipeline, Some(10.0)),
+        (
+            "a `Pipeline` stream per connection",
+            GrpcSharedPipeline,
+            Some(10.0),
+        ),
         ("`Batch` of 100", GrpcBatch, None),
     ];
     let rows = cases.into_iter().map(row);
