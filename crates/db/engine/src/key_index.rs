@@ -12,7 +12,6 @@
 mod build;
 mod leaf;
 mod log;
-mod spill;
 mod tree;
 
 use std::collections::VecDeque;
@@ -27,10 +26,10 @@ use parking_lot::Mutex;
 
 pub(crate) use self::build::Build;
 use self::log::KeyLog;
-use self::spill::Spill;
 use self::tree::Tree;
 use crate::error::EngineError;
 use crate::pool::Pool;
+use crate::spill::Spill;
 
 /// Bytes of the log that writers pass to the merger at once.
 const SEGMENT_BYTES: usize = 32 << 10;

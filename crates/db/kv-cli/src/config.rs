@@ -124,7 +124,7 @@ pub(crate) struct Settings {
     /// Memory budget for caching values that are on disk, such as 4GiB [default: 4 GiB]
     #[arg(long, env = "KONTIKI_ENGINE_MEMORY", value_name = "SIZE")]
     engine_memory: Option<ByteSize>,
-    /// Memory for the recent changes from which watches can resume [default: 64 MiB]
+    /// Size of the recent changes from which watches can resume [default: 64 MiB]
     #[arg(long, env = "KONTIKI_WATCH_HISTORY", value_name = "SIZE")]
     watch_history: Option<ByteSize>,
     /// Checkpoint the storage engine and compact the log after this much log; bounds what a restart

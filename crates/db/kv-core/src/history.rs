@@ -1,4 +1,4 @@
-//! The in-memory history of recent changes, from which watches are served and resumed.
+//! The history of recent changes, from which watches are served and resumed.
 
 mod block;
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use stdx::{ByteSize, LogIndex};
 
 use self::block::BLOCK_BYTES;
-pub use self::block::{Block, PlainBlock};
+pub use self::block::{Block, PlainBlock, StoredBytes};
 use crate::effects::Effects;
 use crate::patched::{Deferred, resolve, resolved_len};
 use crate::planted::{Planted, planted};
@@ -60,10 +60,13 @@ struct ChainUse {
 
 impl UnresolvedPiece {
     /// Decompresses it and builds the missing values.
-    #[must_use]
-    pub fn resolve(self) -> Piece {
-        let older = self.blocks.iter().flat_map(|block| block.revisions());
-        let all = older
+    ///
+    /// # Errors
+    ///
+    /// When the bytes of a block are lost.
+    pub fn resolve(self) -> Result<Piece, HistoryGone> {
+        let older = self.blocks.iter().map(|block| block.revisions());
+        let all = (older.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
             .filter(|it| it.index >= self.from)
             .chain(self.revisions);
         let (mut bytes, mut revisions) = (0, Vec::<Revision>::new());
@@ -75,14 +78,14 @@ impl UnresolvedPiece {
         {
             if bytes >= self.bytes_max {
                 let through = revisions.last().map_or(self.through, |last| last.index);
-                return Piece { revisions, through };
+                return Ok(Piece { revisions, through });
             }
             let changes = resolve(changes, &deferred);
             bytes += changes.len();
             revisions.push(Revision { index, changes });
         }
         let through = self.through;
-        Piece { revisions, through }
+        Ok(Piece { revisions, through })
     }
 }
 
@@ -184,7 +187,7 @@ impl History {
     ///
     /// When some of them are no longer kept.
     pub fn since(&self, from: LogIndex, bytes_max: usize) -> Result<Piece, HistoryGone> {
-        Ok(self.unresolved_since(from, bytes_max)?.resolve())
+        self.unresolved_since(from, bytes_max)?.resolve()
     }
 
     /// The quick part of [`Self::since`].
@@ -337,6 +340,10 @@ mod tests {
         history
     }
 
+    fn in_memory(bytes: &[u8]) -> Box<dyn StoredBytes> {
+        Box::new(bytes.to_vec())
+    }
+
     fn seen(history: &History, from: u64, bytes_max: usize) -> Result<(Vec<u64>, u64), u64> {
         match history.since(LogIndex::new(from), bytes_max) {
             Ok(piece) => Ok((
@@ -391,7 +398,7 @@ mod tests {
             plain.push(index, changes.clone());
             compressed.push(index, changes);
             if let Some(block) = compressed.plain_block(index).filter(|_| prng.chance(1, 20)) {
-                compressed.replace(block.compress());
+                compressed.replace(block.compress(in_memory));
             }
             blocks_max = blocks_max.max(compressed.blocks.len());
             let from = LogIndex::new(plain.first.get() + prng.below(400));
@@ -404,10 +411,29 @@ mod tests {
         }
         assert!(blocks_max > 3, "{blocks_max}");
         // A block whose revisions were dropped meanwhile is ignored.
-        let late = plain.plain_block(plain.next()).unwrap().compress();
+        let late = plain.plain_block(plain.next()).unwrap().compress(in_memory);
         plain.limit(ByteSize::kib(390));
         plain.replace(late);
         assert!(plain.blocks.is_empty());
+    }
+
+    #[test]
+    fn a_lost_block_is_reported_and_never_skipped() {
+        #[derive(Debug)]
+        struct Lost;
+        impl StoredBytes for Lost {
+            fn load(&self) -> Option<Vec<u8>> {
+                None
+            }
+        }
+        let mut history = History::new(ByteSize::mib(1), LogIndex::ZERO);
+        for index in (1..4).map(LogIndex::new) {
+            history.push(index, vec![0; BLOCK_BYTES / 2].into());
+        }
+        let block = history.plain_block(history.next()).unwrap();
+        history.replace(block.compress(|_| Box::new(Lost)));
+        assert_eq!(seen(&history, 2, usize::MAX), Err(3));
+        assert_eq!(seen(&history, 3, usize::MAX), Ok((vec![3], 3)));
     }
 
     #[test]

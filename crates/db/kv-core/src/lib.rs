@@ -95,7 +95,9 @@ pub use effects::{Effect, Effects};
 pub use events::{Event, EventFilter};
 pub use extended::Extended;
 pub use glob::glob_match;
-pub use history::{Block, History, HistoryGone, Piece, PlainBlock, Revision, UnresolvedPiece};
+pub use history::{
+    Block, History, HistoryGone, Piece, PlainBlock, Revision, StoredBytes, UnresolvedPiece,
+};
 pub use listing::{KeyPattern, ListItem, ListPage, ListQuery};
 pub use lock::{Claimant, Fence, Fenced, HeldLock, LockCommand, Passed, Turn};
 pub use machine::{ApplyError, StateMachine};

@@ -11,12 +11,12 @@ use kv_core::SLOT_COUNT;
 use kv_core::layout::{split_key, split_value};
 
 use super::log::KeyLog;
-use super::spill::Spill;
 use super::tree::Tree;
 use crate::cursor::Position;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::slots::Slots;
+use crate::spill::Spill;
 
 /// A step ends after this many entries: at most a millisecond under the engine's read lock.
 const STEP_ENTRIES: usize = 1_024;

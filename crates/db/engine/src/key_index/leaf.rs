@@ -9,8 +9,8 @@ use std::sync::Arc;
 use kv_core::limits::KEY_BYTES_MAX;
 
 use super::log::KeyLog;
-use super::spill::{Block, EXTENT_BYTES, Spill};
 use crate::error::EngineError;
+use crate::spill::{Block, EXTENT_BYTES, Spill};
 
 /// A block or buffer above this size is rewritten. A page decodes one or two: about 100 us.
 const LEAF_BYTES: usize = 32 << 10;

@@ -6,8 +6,8 @@ use kv_core::ListQuery;
 
 use super::leaf::Leaf;
 use super::log::KeyLog;
-use super::spill::Spill;
 use crate::error::EngineError;
+use crate::spill::Spill;
 
 #[derive(Debug)]
 pub(super) struct Tree {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use engine::EngineStats;
+use engine::{EngineStats, HistoryFile};
 use parking_lot::{Condvar, Mutex};
 use shard_core::CONTROLLER;
 use stdx::LogIndex;
@@ -55,7 +55,7 @@ const CHECKPOINT_PERIOD: Duration = Duration::from_secs(60);
 /// So much log counts as a change though no key has changed: all of group 0 is such.
 const LOGGED_BYTES_MIN: u64 = 1 << 20;
 
-/// The watch history is compressed after a period in which a group applied at most these bytes.
+/// The watch history moves to a file after a period in which a group applied at most these bytes.
 /// Under more load, changes leave it too soon to be worth the CPU time.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 const QUIET_BYTES_MAX: u64 = 2 << 20;
@@ -156,6 +156,7 @@ impl Default for Past {
 impl CheckpointThread {
     pub(crate) fn run(self) -> Result<(), String> {
         let (mut pasts, mut reclaimer) = (BTreeMap::new(), Reclaimer::default());
+        let history_file = HistoryFile::new(self.shared.config.data_dir.clone());
         self.watch_disk();
         loop {
             let end = self.checkpointer.wait();
@@ -173,10 +174,11 @@ impl CheckpointThread {
             let replicas = self.shared.replicas.all();
             let stats: Vec<_> = replicas.iter().map(|it| it.engine.stats()).collect();
             let shares = Shares::of(&self.shared.config, &stats);
+            let history_file = self.has_room_for_history().then_some(&history_file);
             for (replica, stats) in replicas.iter().zip(&stats) {
                 replica.engine.set_budget(shares.engine);
                 let past = pasts.entry(replica.group).or_insert_with(Past::default);
-                compress_history(replica, past);
+                compress_history(replica, past, history_file);
                 let reclaims = reclaimer.is_due(replica.group, stats);
                 if past.failed.is_some_and(|at| at.elapsed() < DISK_FULL_PAUSE) {
                     continue;
@@ -327,6 +329,14 @@ impl CheckpointThread {
         Ok(true)
     }
 
+    /// Whether the watch history, which takes up to twice its size in a file, stays well clear of
+    /// the disk's reserve.
+    fn has_room_for_history(&self) -> bool {
+        let config = &self.shared.config;
+        let wanted = (config.disk_reserve.get()).saturating_add(config.watch_history.get());
+        free_bytes(&config.data_dir).is_ok_and(|free| free / 2 >= wanted)
+    }
+
     /// Takes no writes before the disk is really full, and then takes them again.
     fn watch_disk(&self) {
         let reserve = self.shared.config.disk_reserve.get();
@@ -379,7 +389,7 @@ impl CheckpointThread {
 }
 
 /// Compresses the changes from before the last period, if that has ended and was quiet.
-fn compress_history(replica: &Replica, past: &mut Past) {
+fn compress_history(replica: &Replica, past: &mut Past, file: Option<&HistoryFile>) {
     let (began, bytes_before, revision) = past.period;
     if began.elapsed() < QUIET_PERIOD {
         return;
@@ -390,7 +400,7 @@ fn compress_history(replica: &Replica, past: &mut Past) {
     );
     past.period = (Instant::now(), bytes, history.next());
     if bytes.saturating_sub(bytes_before) <= QUIET_BYTES_MAX {
-        history.compress(revision);
+        history.compress(revision, file);
     }
 }
 

@@ -1,7 +1,7 @@
-//! Storage for the index's leaves: memory up to a limit, then an unnamed temporary file.
+//! Storage for blocks that are rarely read: memory up to a limit, then an unnamed temporary file.
 //!
-//! The file is sparse, never synced, and gone with the index. If it cannot be written, leaves stay
-//! in memory, so that listings work on a full disk.
+//! The file is sparse, not durable, and gone with its last block. If it cannot be written, blocks
+//! stay in memory, so that listings and watches work on a full disk.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -16,14 +16,14 @@ use parking_lot::Mutex;
 use crate::error::EngineError;
 
 /// The distance between blocks in the file, and so the largest block.
-pub(super) const EXTENT_BYTES: usize = 128 << 10;
+pub(crate) const EXTENT_BYTES: usize = 128 << 10;
 
 /// Smaller blocks stay in memory: they would leave most of a disk page unused.
 const SPILLED_BYTES_MIN: usize = 512;
 
 /// The allocator of blocks.
 #[derive(Debug)]
-pub(super) struct Spill {
+pub(crate) struct Spill {
     dir: PathBuf,
     resident_bytes: AtomicU64,
     resident_bytes_max: u64,
@@ -37,7 +37,7 @@ pub(super) struct Spill {
 
 /// Immutable bytes, whose space is reused when they are dropped.
 #[derive(Debug)]
-pub(super) struct Block {
+pub(crate) struct Block {
     spill: Arc<Spill>,
     location: Location,
 }
@@ -49,7 +49,7 @@ enum Location {
 }
 
 impl Spill {
-    pub(super) fn new(dir: PathBuf, resident_bytes_max: u64) -> Arc<Self> {
+    pub(crate) fn new(dir: PathBuf, resident_bytes_max: u64) -> Arc<Self> {
         Arc::new(Self {
             dir,
             resident_bytes: AtomicU64::new(0),
@@ -61,7 +61,7 @@ impl Spill {
         })
     }
 
-    pub(super) fn store(self: &Arc<Self>, bytes: &[u8]) -> Block {
+    pub(crate) fn store(self: &Arc<Self>, bytes: &[u8]) -> Block {
         assert!(bytes.len() <= EXTENT_BYTES);
         let spill = Arc::clone(self);
         let is_full = self.resident_bytes.load(Ordering::Relaxed) >= self.resident_bytes_max;
@@ -70,7 +70,7 @@ impl Spill {
                 Ok(location) => return Block { spill, location },
                 Err(_) if self.has_warned.swap(true, Ordering::Relaxed) => {}
                 Err(error) => tracing::warn!(
-                    "the key index exceeds its memory limit and cannot be written to {}: {error}",
+                    "more memory is used because a temporary file in {} cannot be written: {error}",
                     self.dir.display()
                 ),
             }
@@ -97,6 +97,14 @@ impl Spill {
         Ok(Location::File { offset, len, crc })
     }
 
+    /// Writes the file's dirty pages, so that they do not pile up and then delay the log's syncs.
+    pub(crate) fn flush(&self) {
+        if let Some(Err(error)) = self.file.get().map(File::sync_data) {
+            // A block that is lost fails its checksum.
+            tracing::debug!("could not sync a temporary file: {error}");
+        }
+    }
+
     fn read(&self, offset: u64, len: usize, crc: u32) -> io::Result<Vec<u8>> {
         let file = self.file.get().expect("a block was written to it");
         let mut bytes = vec![0; len];
@@ -108,19 +116,19 @@ impl Spill {
     }
 
     #[cfg(test)]
-    pub(super) fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         self.file.get().is_some()
     }
 }
 
 impl Block {
-    pub(super) fn bytes(&self) -> Result<Cow<'_, [u8]>, EngineError> {
+    pub(crate) fn bytes(&self) -> Result<Cow<'_, [u8]>, EngineError> {
         match self.location {
             Location::Memory(ref bytes) => Ok(Cow::Borrowed(bytes)),
             Location::File { offset, len, crc } => {
                 let read = self.spill.read(offset, len, crc);
                 read.map(Cow::Owned).map_err(|source| EngineError::File {
-                    action: "read the key index in",
+                    action: "read a temporary file in",
                     path: self.spill.dir.clone(),
                     source,
                 })
