@@ -41,6 +41,8 @@ const LOCK_PERIOD: Duration = Duration::from_millis(10);
 /// The commands of a chunk that ends in a run on one collection. The longer the run, the fewer
 /// pages each command copies, and the longer readers wait: here for about 0.1 ms.
 const RUN_COMMANDS_MAX: usize = 128;
+/// A chunk ends once its commands have this many keys, so that all of them stay in the CPU cache.
+const CHUNK_KEYS_MAX: usize = 128;
 /// Slots that an apply looks through for something to evict.
 const EVICT_SLOTS: usize = 64;
 
@@ -273,7 +275,7 @@ impl FjallEngine {
             located.clear();
             keys.clear();
             let mut count_max = WARM_COUNT;
-            while chunk.len() < count_max && !commands.is_empty() {
+            while chunk.len() < count_max && keys.len() < CHUNK_KEYS_MAX && !commands.is_empty() {
                 let command = Command::decode(&mut commands).map_err(EngineError::Entry)?;
                 let is_repeated = |it: &Located<'_>| {
                     matches!(command, Command::Call(_)) && command.first_key() == Some(it.bytes)
@@ -283,6 +285,14 @@ impl FjallEngine {
                 if key.is_none() {
                     (key, count_max) = (command.first_key().map(Located::new), WARM_COUNT);
                     keys.extend(key.map(|key| key.place()));
+                }
+                if !matches!(command, Command::Put(_) | Command::Call(_)) {
+                    let first = command.first_key();
+                    command.for_each_key(&mut |key| {
+                        if keys.len() < 2 * CHUNK_KEYS_MAX && Some(key) != first {
+                            keys.push(Located::new(key).place());
+                        }
+                    });
                 }
                 if let (Command::Once(once), Some(key)) = (&command, key) {
                     keys.push((key.slot, hash_key(&answer_key(key.slot, once.name.bytes))));

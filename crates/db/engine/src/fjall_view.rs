@@ -20,7 +20,7 @@ use crate::fjall_engine::FjallEngine;
 use crate::found::{Found, ScanPage};
 use crate::key_index::KeySnapshot;
 use crate::preparation::Preparation;
-use crate::slots::{Located, WARM_COUNT};
+use crate::slots::{KeyHash, Located};
 use crate::state::State;
 use crate::store::Store;
 
@@ -67,16 +67,8 @@ impl<'a> FjallView<'a> {
         kv_core::Table::count(self.store())
     }
 
-    pub(crate) fn warm(&self, keys: &[&[u8]]) {
-        for chunk in keys.chunks(WARM_COUNT) {
-            let mut located = [Located::default(); WARM_COUNT];
-            for (located, key) in located.iter_mut().zip(chunk) {
-                *located = Located::new(key);
-            }
-            self.store()
-                .slots
-                .warm(located[..chunk.len()].iter().map(Located::place));
-        }
+    pub(crate) fn warm(&self, keys: impl Iterator<Item = KeyHash>) {
+        self.store().slots.warm(keys.map(|key| key.0));
     }
 
     #[inline]

@@ -96,6 +96,7 @@ pub use memory::MemoryEngine;
 pub use options::{Budget, Options};
 pub use preparation::Preparation;
 pub use rendezvous::Waiting;
+pub use slots::KeyHash;
 pub use snapshot::{SnapshotReader, SnapshotSource};
 pub use union::Union;
 pub use view::{ReadView, cursor_of_slot, slot_of_cursor};

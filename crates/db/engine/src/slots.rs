@@ -44,6 +44,25 @@ impl<'k> Located<'k> {
     }
 }
 
+/// The hashes by which a key is found, for [`crate::ReadView::prefetch`].
+#[derive(Clone, Copy, Debug)]
+pub struct KeyHash(pub(crate) (u16, u64));
+
+impl KeyHash {
+    /// Hashes a key.
+    #[inline]
+    #[must_use]
+    pub fn of(key: &[u8]) -> Self {
+        Self(Located::new(key).place())
+    }
+
+    /// The key's hash slot.
+    #[must_use]
+    pub const fn slot(self) -> u16 {
+        self.0.0
+    }
+}
+
 /// All slots.
 #[derive(Debug, Default)]
 pub(crate) struct Slots {
@@ -127,17 +146,34 @@ impl Slots {
 
     /// Brings the memory around some keys, by slot and hash, into the CPU cache.
     ///
-    /// A look-up waits for memory two or three times, each time for what the last
-    /// told. For many keys the waits of each kind overlap when they are done together.
-    pub(crate) fn warm(&self, mut places: impl ExactSizeIterator<Item = (u16, u64)>) {
-        while places.len() > 0 {
-            let mut entries = [None; WARM_COUNT];
-            for (entry, (slot, hash)) in entries.iter_mut().zip(places.by_ref()) {
-                *entry = self.slot(slot).table(hash).find(hash, |_| true);
+    /// A look-up is a chain of cache misses: the table, its control bytes, the bucket, the record.
+    /// Each loop takes one step for all keys. It is short and has no branch that depends on what it
+    /// loads, so the CPU overlaps the misses.
+    pub(crate) fn warm(&self, mut places: impl Iterator<Item = (u16, u64)>) {
+        static NO_TABLE: HashTable<Entry> = HashTable::new();
+        loop {
+            let (mut tables, mut count) = ([(&NO_TABLE, 0); WARM_COUNT], 0);
+            for (table, (slot, hash)) in tables.iter_mut().zip(places.by_ref()) {
+                *table = (self.slot(slot).table(hash), hash);
+                count += 1;
             }
-            let seen = entries.iter().flatten();
-            let sum = seen.map(|entry| entry.touch()).fold(0_u8, u8::wrapping_add);
+            let tables = &tables[..count];
+            let mut sum = 0_usize;
+            for (table, hash) in tables {
+                sum ^= usize::from(first_bucket(table, *hash).is_some());
+            }
+            let (mut entries, mut found) = ([None; WARM_COUNT], 0);
+            for (table, hash) in tables {
+                entries[found % WARM_COUNT] = table.find(*hash, |_| true);
+                found += usize::from(entries[found % WARM_COUNT].is_some());
+            }
+            let entries = entries[..found].iter().flatten();
+            sum ^= entries.clone().fold(0, |sum, entry| sum ^ entry.len());
+            sum ^= usize::from(entries.fold(0, |sum, entry| sum ^ entry.touch()));
             std::hint::black_box(sum);
+            if count < WARM_COUNT {
+                return;
+            }
         }
     }
 }
@@ -328,6 +364,13 @@ impl Parts {
             }
         }
     }
+}
+
+/// The bucket at which hashbrown begins to probe. Only speed depends on that.
+#[inline]
+#[expect(clippy::cast_possible_truncation, reason = "the low bits choose it")]
+fn first_bucket(table: &HashTable<Entry>, hash: u64) -> Option<&Entry> {
+    table.get_bucket(hash as usize & table.num_buckets().wrapping_sub(1))
 }
 
 fn rehash(entry: &Entry) -> u64 {

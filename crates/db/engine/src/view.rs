@@ -22,6 +22,7 @@ use crate::fjall_view::FjallView;
 use crate::found::{Found, ScanPage};
 use crate::memory::MemoryView;
 use crate::preparation::Preparation;
+use crate::slots::KeyHash;
 
 /// A view of an engine that stays the same while it is held.
 #[derive(Debug)]
@@ -151,6 +152,11 @@ impl ReadView<'_> {
     /// Prepares to look up several keys soon, as a pipeline or `MGET` does: their waits
     /// for memory overlap, which makes the look-ups two to four times as fast.
     pub fn warm(&self, keys: &[&[u8]]) {
+        self.prefetch(keys.iter().map(|key| KeyHash::of(key)));
+    }
+
+    /// As [`Self::warm`], for a caller that does not keep the keys.
+    pub fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
         match &self.0 {
             Source::Memory(_) => {}
             Source::Fjall(view) => view.warm(keys),

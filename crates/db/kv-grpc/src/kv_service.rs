@@ -323,13 +323,14 @@ impl KvService {
                 return;
             }
         };
+        let keys: Vec<&[u8]> = requests.iter().map(|request| &*request.key).collect();
         let read = |view: &ReadView<'_>| {
+            view.warm(&keys);
             requests
                 .iter()
                 .map(|request| get(view, &request.key))
                 .collect::<Result<Vec<_>, EngineError>>()
         };
-        let keys: Vec<&[u8]> = requests.iter().map(|request| &*request.key).collect();
         match self.read(freshness, Scope::Keys(&keys), read).await {
             Ok(Some(found)) => {
                 results.extend(found.into_iter().map(|get| get.map(OperationResult::Get)));

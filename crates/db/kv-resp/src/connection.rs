@@ -116,6 +116,8 @@ pub(super) struct Connection {
     done: usize,
     /// How much of the input has qualified keys, if a database other than 0 is selected.
     qualified: usize,
+    /// How much of the input has had the keys of its reads prefetched.
+    prefetched: usize,
     /// How much the next read asks for.
     read_bytes: usize,
     /// When the last input arrived. One clock reading serves several purposes: at this speed
@@ -160,6 +162,7 @@ impl Connection {
             input: BytesMut::new(),
             done: 0,
             qualified: 0,
+            prefetched: 0,
             read_bytes: limits::READ_BYTES,
             arrived: Instant::now(),
             output: BytesMut::new(),

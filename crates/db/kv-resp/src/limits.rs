@@ -40,6 +40,9 @@ pub(super) const WRITE_REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX;
 /// Reads of one pipeline that share a view, because a view holds up writes.
 pub(super) const READS_PER_VIEW_MAX: usize = 256;
 
+/// Less input than this has too few keys to prefetch them.
+pub(super) const PREFETCH_BYTES_MIN: usize = 64;
+
 /// Reads in a row that go into the log with the writes before them.
 pub(super) const READS_BEHIND_WRITES_MAX: usize = 16;
 

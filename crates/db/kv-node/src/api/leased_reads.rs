@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::ReadView;
+use engine::{KeyHash, ReadView};
 use kv_core::hash_slot;
 use shard_core::Known;
 
@@ -44,12 +44,23 @@ impl Database {
 }
 
 impl LeasedReads<'_> {
+    /// Prefetches the keys of the reads that follow: see [`ReadView::prefetch`].
+    pub fn prefetch(&mut self, keys: &[KeyHash]) {
+        let replicas = keys.iter().map(|key| self.position_of(key.slot()));
+        let replicas: Vec<_> = replicas.collect();
+        for (at, (replica, _)) in self.replicas.iter().enumerate() {
+            let own = keys.iter().zip(&replicas).filter(|it| *it.1 == Some(at));
+            replica.engine.view().prefetch(own.map(|(key, _)| *key));
+        }
+    }
+
     /// Reads one key from a view. `None` if that needs another node, or if the key is locked or
     /// migrating: use [`Database::execute`].
     #[inline]
     pub fn read<T>(&mut self, key: &[u8], read: impl FnOnce(&ReadView<'_>) -> T) -> Option<T> {
         let (slot, database) = (hash_slot(key), self.database);
-        let (replica, lease) = self.replica_of(slot)?;
+        let at = self.position_of(slot)?;
+        let (replica, lease) = &self.replicas[at];
         let guard = match lease {
             Lease::Leader(_) | Lease::Clear => None,
             Lease::PerKey => Some(replica.published.read_lease.begin_read()?),
@@ -77,11 +88,12 @@ impl LeasedReads<'_> {
         })
     }
 
+    /// The position in `replicas` of a slot's replica, if that has a lease.
     #[inline]
-    fn replica_of(&mut self, slot: u16) -> Option<&(Arc<Replica>, Lease)> {
+    fn position_of(&mut self, slot: u16) -> Option<usize> {
         let group = self.known.configuration.holder(slot);
         if let Some(at) = self.replicas.iter().position(|it| it.0.group == group) {
-            return self.replicas.get(at);
+            return Some(at);
         }
         let replica = self.database.home.node().replicas.get(group)?;
         let published = &replica.published;
@@ -91,6 +103,6 @@ impl LeasedReads<'_> {
             None => Lease::PerKey,
         };
         self.replicas.push((replica, lease));
-        self.replicas.last()
+        Some(self.replicas.len() - 1)
     }
 }

@@ -7,13 +7,13 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
-use engine::ReadView;
-use kv_commands::{Command, Context, Flags, Handler, Read, Source, Spec};
+use engine::{KeyHash, ReadView};
+use kv_commands::{Command, Context, Flags, Handler, Lookup, Read, Source, Spec};
 use kv_core::ClusterTime;
 use kv_core::opcode::{Found, Records};
 use kv_node::node::{ReadError, Scope};
 use kv_node::shards::Order;
-use resp::{Encoder, Request};
+use resp::{Decoder, Encoder, Request};
 
 use super::auth::admit;
 use super::{Connection, Next};
@@ -115,6 +115,7 @@ impl Connection {
         let Some(mut reads) = reads.filter(|_| !self.reads_at_leader) else {
             return self.add_read(command, first);
         };
+        reads.prefetch(&self.upcoming_keys());
         // Only `step` redirects, and reads that share a check of their lease may overlap.
         let is_single = frontend.redirects || frontend.order == Order::Strict;
         let (done, written, mut is_first) = (self.done, self.output.len(), true);
@@ -170,12 +171,45 @@ impl Connection {
         if view.as_ref().is_ok_and(|view| !view.has_all_slots()) {
             return;
         }
+        if let Ok(view) = view {
+            view.prefetch(self.upcoming_keys().into_iter());
+        }
         self.answer_reads(|spec, read, request, context, encoder| {
             may(spec, request).then(|| {
                 let source = Source::Local(&mut Applied(view.clone()?));
                 read.answer(spec, request, source, context, encoder)
             })
         });
+    }
+
+    /// The keys of the reads that the input begins with, unless an earlier call has returned them.
+    ///
+    /// Decoding these requests twice costs less than waiting for one key's cache misses at a time.
+    fn upcoming_keys(&mut self) -> Vec<KeyHash> {
+        let (mut at, mut keys) = (self.done, Vec::new());
+        if at < self.prefetched || self.input.len() - at < limits::PREFETCH_BYTES_MIN {
+            return keys;
+        }
+        keys.reserve_exact(limits::READS_PER_VIEW_MAX);
+        let mut decoder = Decoder::new(limits::REQUEST);
+        for _ in 0..limits::READS_PER_VIEW_MAX {
+            let request = decoder.decode(&self.input[at..]).ok().flatten();
+            let Some(request) = request.filter(|it| !it.is_empty()) else {
+                break;
+            };
+            let spec = match self.frontend.commands.lookup(&request) {
+                Lookup::Known(Command { spec, .. }) if spec.accepts(request.len()) => spec,
+                _ => break,
+            };
+            let room = limits::READS_PER_VIEW_MAX - keys.len();
+            if room == 0 || !matches!(spec.handler, Handler::Read(_)) {
+                break;
+            }
+            keys.extend(spec.keys_of(&request).take(room).map(KeyHash::of));
+            at += request.consumed();
+        }
+        self.prefetched = at;
+        keys
     }
 
     /// Answers the reads that the input begins with, until `answer` declines one.

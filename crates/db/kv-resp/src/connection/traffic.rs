@@ -92,7 +92,7 @@ impl Connection {
         self.mark();
         self.input.advance(self.done);
         self.qualified = self.qualified.saturating_sub(self.done);
-        (self.done, self.marks) = (0, Marks::default());
+        (self.done, self.prefetched, self.marks) = (0, 0, Marks::default());
         // What was answered is gone.
         let _less = self.hold(self.input.len());
         if self.client.is_stopped() {
