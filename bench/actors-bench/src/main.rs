@@ -1,8 +1,9 @@
-//! Actor runtimes side by side: one sender tells one actor numbers, as fast as it goes.
+//! Actor runtimes side by side: one sender sends numbers to one actor as fast as it can.
 //!
-//! The actor adds them up. Mailboxes are bounded with the same room, except ractor's, which has no bound. `tokio` is a
-//! bare channel and a task that reads it: what no runtime on tokio can beat. Each runs on a tokio runtime with two
-//! threads, and a figure counts once the actor has handled the last number.
+//! The actor adds them up. Mailboxes have the same capacity, except ractor's, which is unbounded.
+//! `tokio` is a bare channel and a task that reads it: the upper bound for any runtime on tokio.
+//! Each runs on a tokio runtime with two threads, and the clock stops once the actor has handled
+//! the last number.
 
 use std::time::{Duration, Instant};
 

@@ -168,13 +168,13 @@ fn mine(args: &Args, height: u32, template: &Value) -> Result<Block> {
     Ok(encode::deserialize_hex(text.trim())?)
 }
 
-/// Anybody may spend it, with the witness that it asks for.
-fn anybody() -> ScriptBuf {
+/// An anyone-can-spend witness script.
+fn anyone_can_spend() -> ScriptBuf {
     Builder::new().push_opcode(OP_TRUE).into_script()
 }
 
 fn pay_script() -> ScriptBuf {
-    ScriptBuf::new_p2wsh(&anybody().wscript_hash())
+    ScriptBuf::new_p2wsh(&anyone_can_spend().wscript_hash())
 }
 
 /// A regtest chain, as far as the next block needs it.
@@ -244,7 +244,7 @@ fn spend(previous: OutPoint, value: Amount) -> Transaction {
             previous_output: previous,
             script_sig: ScriptBuf::new(),
             sequence: Sequence::MAX,
-            witness: Witness::from_slice(&[anybody().to_bytes()]),
+            witness: Witness::from_slice(&[anyone_can_spend().to_bytes()]),
         }],
         output: vec![TxOut {
             value,

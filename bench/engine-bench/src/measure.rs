@@ -1,10 +1,10 @@
-//! Wall and processor time, memory and disk space.
+//! Wall-clock and CPU time, memory and disk space.
 
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-/// A measurement that is under way.
+/// A running measurement.
 pub(crate) struct Measure {
     start: Instant,
     cpu: f64,
@@ -27,7 +27,7 @@ impl Measure {
     }
 }
 
-/// Processor time of all threads of this process so far.
+/// CPU time of all threads of this process so far.
 pub(crate) fn cpu_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields: Vec<_> = stat
@@ -44,7 +44,7 @@ pub(crate) fn cpu_seconds() -> f64 {
     (ticks(11).unwrap_or(0.0) + ticks(12).unwrap_or(0.0)) / 100.0
 }
 
-/// Processor time of this thread so far: what counts on a machine that is shared.
+/// CPU time of this thread so far. Unlike wall-clock time, it is meaningful on a shared machine.
 pub(crate) fn thread_cpu_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = stat

@@ -38,7 +38,7 @@ fn entries(mut numbers: impl FnMut() -> u64, count: u64) -> Vec<BytesMut> {
         .collect()
 }
 
-/// Millions a second of wall and of processor time.
+/// Millions per second of wall-clock time and of CPU time.
 struct Rate {
     wall: f64,
     cpu: f64,
@@ -65,7 +65,7 @@ fn rate(count: u64, run: impl FnOnce()) -> Rate {
     }
 }
 
-/// Commands that look before they write, on random keys of their own.
+/// Read-modify-write commands, on random keys of their own.
 fn other_commands(engine: &FjallEngine, prng: &mut Prng) {
     let count = 200_000;
     let mut measure = |name: &str, push: &dyn Fn(&mut Batch, &str)| {
@@ -280,7 +280,7 @@ fn restart(dir: &Path, options: Options, engine: FjallEngine) {
     }
 }
 
-/// Opens an engine in a process of its own, which then knows what it takes.
+/// Opens an engine in a separate process, to measure its memory alone.
 pub(crate) fn open(dir: &Path) {
     let memory = resident_bytes();
     let engine = FjallEngine::open(dir, Options::default()).unwrap();

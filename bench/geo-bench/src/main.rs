@@ -25,7 +25,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const KEYS: u64 = 100_000;
 const VALUE: &[u8; 64] = &[b'v'; 64];
-/// Operations in one batch, and batches of one client under way.
+/// Operations per batch, and batches in flight per client.
 const BATCH: u64 = 100;
 const WINDOW: usize = 16;
 
@@ -59,7 +59,7 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         seconds: u64,
     },
-    /// Puts at a fixed rate, spread over regions, and how long until all have the last ones.
+    /// Puts at a fixed rate, spread over regions, and the time until the regions converge.
     Regions {
         #[arg(long, value_delimiter = ',')]
         at: Vec<String>,

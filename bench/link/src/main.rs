@@ -42,7 +42,7 @@ use crate::pipe::{Counts, Pipe, Shape};
 use crate::plan::{End, Region, RoundTrip};
 use crate::relay::{Path, Port, Relay};
 
-/// The exit code of a run that can't be made here, as test suites know it.
+/// The conventional exit code of a skipped test.
 const SKIPPED: u8 = 77;
 
 /// Joins network namespaces by a link with an exact rate, delay, queue and loss.
@@ -71,8 +71,8 @@ struct Args {
     /// --address-a, in the order of the regions
     #[arg(long = "region", value_name = "NAME=NS,NS..", conflicts_with_all = ["namespace_a", "namespace_b", "address_b", "loss_back"])]
     regions: Vec<Region>,
-    /// How long it takes between two regions and back, or within one (as eu:eu=200us);
-    /// elsewhere each way takes --delay
+    /// Round-trip time between two regions, or within one (as eu:eu=200us); other paths take
+    /// --delay each way
     #[arg(long = "round-trip", value_name = "A:B=TIME", requires = "regions")]
     round_trips: Vec<RoundTrip>,
     /// The name of the devices
@@ -81,13 +81,13 @@ struct Args {
     /// The largest packet
     #[arg(long, default_value_t = 1500, value_name = "BYTES")]
     mtu: u16,
-    /// What passes in each direction: bit/s, with kbit, mbit or gbit; unlimited without
+    /// Bandwidth in each direction: bit/s, with kbit, mbit or gbit; unlimited by default
     #[arg(long, value_parser = units::rate, value_name = "RATE")]
     rate: Option<u64>,
-    /// How long each direction takes, besides the rate: us, ms or s
+    /// One-way propagation delay: us, ms or s
     #[arg(long, default_value = "0ms", value_parser = units::span, value_name = "TIME")]
     delay: Duration,
-    /// What waits for the rate at most, in each direction: B, kB or MB; more is dropped
+    /// Queue capacity in each direction: B, kB or MB; excess packets are dropped
     #[arg(long, default_value = "1MB", value_parser = units::bytes, value_name = "SIZE")]
     queue: u64,
     /// Share of packets that each direction loses, after they have passed the queue
@@ -177,7 +177,7 @@ async fn main() -> Result<ExitCode> {
     code
 }
 
-/// Says what went through: of two ends each direction, of more all together.
+/// Prints the traffic counts: per direction for two ends, otherwise in total.
 fn tell(ends: &[End], paths: &[Path]) {
     if ends.len() > 2 {
         let mut all = Counts::default();
@@ -197,7 +197,7 @@ async fn hold(command: &[String]) -> Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen to signals")?;
     let Some((program, words)) = command.split_first() else {
         println!("ready");
-        // A thread of its own, that may go on reading when nobody waits for it any more.
+        // A detached thread, which may still be blocked in the read when the link exits.
         let (ended, end) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || ended.send(io::copy(&mut io::stdin(), &mut io::sink())));
         tokio::select! {

@@ -1,10 +1,9 @@
-//! One direction of the link as a machine without a clock: packets and the time go in,
-//! packets come out when they are due.
+//! One direction of the link as a pure state machine: packets and the time go in, and packets come
+//! out when they are due.
 //!
-//! A packet waits until those before it have passed at the link's rate, then passes itself,
-//! then travels for the delay. What finds the queue full is dropped at its tail. A packet
-//! that is lost is lost at the end of all that: it takes its share of the rate, as on a
-//! radio link behind a modem.
+//! A packet is queued, serialized at the link's rate, and then delayed. A full queue drops at its
+//! tail. Random loss applies last, so a lost packet still consumes bandwidth, as on a radio link
+//! behind a modem.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Who is joined, and how far apart they are.
+//! The topology: namespaces, regions and the delays between them.
 
 use std::net::Ipv4Addr;
 use std::str::FromStr;

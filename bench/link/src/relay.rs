@@ -15,7 +15,7 @@ use crate::tun::Tun;
 const PACKET_BYTES_MAX: usize = 1 << 16;
 /// Packets read from one device before others have their turn.
 const READS_MAX: usize = 64;
-/// How much the relay goes before other work: packets shouldn't wait for the processor.
+/// The relay's nice value: packets should not wait for a CPU.
 const PRIORITY: i32 = -15;
 
 /// A device and who is behind it.
@@ -81,7 +81,8 @@ fn run(ports: &[Port], mut paths: Vec<Path>, stop: &OwnedFd) -> Result<Vec<Path>
             take(&port.tun, &mut buffer, |packet| {
                 let to = destination(packet)
                     .and_then(|address| ports.iter().position(|port| port.address == address));
-                // The kernel also asks for routers and tells of groups: nobody is there.
+                // The kernel also sends router solicitations and multicast reports, which have no
+                // destination here.
                 let path = paths
                     .iter_mut()
                     .find(|path| path.from == from && Some(path.to) == to);

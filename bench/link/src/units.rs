@@ -1,4 +1,4 @@
-//! Rates, spans, sizes and shares as people write them.
+//! Parses rates, durations, sizes and percentages.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub(crate) fn rate(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "a rate is above zero".to_owned())
 }
 
-/// `25ms` as a span of time.
+/// `25ms` as a duration.
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
     let scales = [("us", 1e-6), ("ms", 1e-3), ("s", 1.0)];
     let seconds = scaled(text, &scales).ok_or("write a time such as 25ms or 1.5s")?;

@@ -109,7 +109,7 @@ impl Client {
         }
     }
 
-    /// Writes a key; with a name only where that is measured, on Kontiki.
+    /// Writes a key, with an idempotency key only where that is measured, on Kontiki.
     pub async fn put(
         &mut self,
         number: u64,

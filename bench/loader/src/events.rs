@@ -1,7 +1,7 @@
 //! How far a watch of all keys lags behind batches that write them at a steady rate.
 //!
-//! Each value says when its write fell due, so an event tells by itself how long it took. Every write must
-//! come, once.
+//! Each value holds the time at which its write was due, so an event carries its own latency. Every
+//! write must arrive exactly once.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::calls::{BATCH, check};
 use crate::run::{Random, TIMER_SLACK};
 use crate::{Events, key, summary, value};
 
-/// How long a watch may need for what is left once nobody writes any more.
+/// How long a watch may take to catch up after the last write.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// When everything happens.
@@ -115,7 +115,7 @@ impl Seen {
                 .get(..16)
                 .and_then(|it| str::from_utf8(it).ok());
             let due = due.and_then(|it| u64::from_str_radix(it, 16).ok());
-            let due = due.context("somebody else writes, too")?;
+            let due = due.context("another client writes, too")?;
             if due >= warm {
                 self.latency.record(now.saturating_sub(due))?;
             }

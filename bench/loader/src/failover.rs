@@ -1,8 +1,8 @@
-//! Kills a leader, and counts what succeeds in every moment before, during and after.
+//! Kills a leader, and counts successful operations before, during and after the failover.
 //!
-//! Reads and writes fall due on a schedule and go to whoever leads, which is asked of all nodes
-//! every few milliseconds once the old leader is dead. Nothing is tried again: what fails or
-//! waits shows. Times are told in milliseconds since the kill.
+//! Reads and writes are sent to the current leader in an open loop. Once the old leader is dead,
+//! all nodes are polled for the new one every few milliseconds. Nothing is retried, so failures and
+//! stalls are visible. Times are in milliseconds since the kill.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,21 +22,21 @@ use tonic::transport::{Channel, Endpoint};
 use crate::run::Random;
 use crate::{key, value};
 
-/// Successes are counted in spans of this length.
+/// Successes are counted in buckets of this length.
 const BUCKET_MS: u64 = 10;
-/// Pause between two questions for the leader.
+/// The interval between polls for the leader.
 const ASK_PAUSE: Duration = Duration::from_millis(5);
-/// A read that took no longer didn't wait for anybody far away.
+/// A read that was this fast needed no round trip to another region.
 const AT_ONCE: Duration = Duration::from_millis(10);
-/// Reads within this span of the new leader's appearance show what it serves at once.
+/// Reads within this time of the new leader's election show what it serves immediately.
 const NEW_LEADER_SPAN: Duration = Duration::from_secs(1);
 /// How long answers are waited for at the end.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
-const NOBODY: usize = usize::MAX;
+const NO_LEADER: usize = usize::MAX;
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct Failover {
-    /// `host:port` of the leader's gRPC door, then those of the other nodes.
+    /// `host:port` of the leader's gRPC listener, then those of the other nodes.
     #[arg(long, value_delimiter = ',', required = true)]
     endpoints: Vec<String>,
     /// The leader's process.
@@ -99,12 +99,12 @@ pub async fn run(args: Failover) -> Result<()> {
     let pid = Pid::from_raw(args.pid).context("no process has this number")?;
     let killed = Instant::now();
     kill_process(pid, Signal::KILL).context("cannot kill the leader")?;
-    leader.store(NOBODY, Ordering::Release);
+    leader.store(NO_LEADER, Ordering::Release);
     let mut watchers = JoinSet::new();
     for (node, channel) in channels.into_iter().enumerate().skip(1) {
         watchers.spawn(watch(node, channel, old.term, Arc::clone(&leader)));
     }
-    // Nobody else is elected meanwhile; if somebody is, the series shows it.
+    // No further election is expected; the series would show one.
     let found = timeout_at(end, watchers.join_next()).await;
     let found = found.ok().flatten().transpose()?;
     let attempts = load.await??;

@@ -24,7 +24,7 @@ const TTL: Duration = Duration::from_secs(60);
 /// A connection to one of the systems.
 enum Client {
     Kontiki(Kontiki<Channel>),
-    /// With those who grant leases: etcd's locks live by them, and `etcdctl lock` gets one each time.
+    /// With the lease client: etcd's locks need a lease, and `etcdctl lock` gets one each time.
     Etcd(Etcd<Channel>, LeaseClient<Channel>),
 }
 
@@ -52,7 +52,7 @@ impl Client {
                     wait_ms: 10_000,
                 };
                 let token = client.acquire(acquire).await?.into_inner().token;
-                ensure!(token != 0, "somebody else has the lock");
+                ensure!(token != 0, "another client holds the lock");
                 let who = Some(kontiki::release_request::Who::Token(token));
                 let name = NAME.into();
                 let release = kontiki::ReleaseRequest { name, who };

@@ -1,13 +1,9 @@
-//! Load generator: unary calls on Kontiki's and etcd's gRPC doors, and bulk loading.
+//! Load generator: unary gRPC calls to Kontiki and etcd, and bulk loading.
 //!
-//! `put` and `get` run either in a closed loop (every client sends its next request when the
-//! last one was answered: the throughput that so many clients reach) or, with `--rate`, in
-//! an open loop (requests fall due on a schedule whether or not the system keeps up, and
-//! latency counts from when a request was due: no coordinated omission). `fill` writes keys
-//! in order with deep pipelines. `mix` reads and writes; `pairs` does so by turns on one connection; `steady` writes in an
-//! open loop over RESP; `txn` runs transactions; `sessions` shows what it costs that writes can be repeated; `watches`
-//! watches, and `events` measures how far a watch lags; `locks` takes and frees a lock; `failover` kills a leader and
-//! counts what succeeds in every moment around it; `ycsb` runs YCSB's core workloads. The result is one line of JSON.
+//! `put` and `get` run in a closed loop (each client sends its next request when the previous one
+//! is answered) or, with `--rate`, in an open loop (requests are due on a schedule whether or not
+//! the system keeps up, and latency counts from then, which avoids coordinated omission). `--help`
+//! describes the other workloads. The result is one line of JSON.
 
 use anyhow::Result;
 use clap::{Parser, Subcommand, ValueEnum};
@@ -48,7 +44,7 @@ enum Command {
     Mix(Mix),
     /// Compare three keys with their versions and put them, in one transaction.
     Txn(Load),
-    /// Write random keys, by turns with a session that lets each write be repeated, and without.
+    /// Write random keys, alternately with and without an idempotency session.
     Sessions(Load),
     /// Write the keys 0..N in order.
     Fill(Fill),
@@ -66,7 +62,7 @@ enum Command {
     Listing(Listing),
     /// Take a lock and free it, again and again.
     Locks(Locks),
-    /// Kill the leader of a Kontiki cluster, and see what goes on.
+    /// Kill the leader of a Kontiki cluster, and measure the failover.
     Failover(failover::Failover),
     /// Run a YCSB core workload on the keys that `fill` wrote.
     Ycsb(ycsb::Args),
@@ -96,7 +92,7 @@ struct Load {
     endpoints: Vec<String>,
     #[arg(long, default_value_t = 256)]
     clients: usize,
-    /// Clients share so many connections.
+    /// The number of connections that the clients share.
     #[arg(long, default_value_t = 16)]
     connections: usize,
     #[arg(long, default_value_t = 64)]
@@ -106,10 +102,10 @@ struct Load {
     keys: u64,
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Not counted, before.
+    /// Seconds of load before the measurement.
     #[arg(long, default_value_t = 2.0)]
     warmup: f64,
-    /// Open loop at so many requests a second, instead of a closed loop.
+    /// Offer this many requests per second in an open loop, instead of a closed loop.
     #[arg(long)]
     rate: Option<f64>,
 }
@@ -118,7 +114,7 @@ struct Load {
 struct Mix {
     #[command(flatten)]
     load: Load,
-    /// Of a hundred operations, how many are reads.
+    /// The percentage of reads.
     #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..100))]
     reads: u64,
 }
@@ -133,7 +129,7 @@ struct Fill {
     keys: u64,
     #[arg(long, default_value_t = 64)]
     value_bytes: usize,
-    /// Go through all keys so many times.
+    /// The number of passes over all keys.
     #[arg(long, default_value_t = 1)]
     passes: u64,
     /// Pad values with random characters, so that they hardly compress.
@@ -196,7 +192,7 @@ struct Steady {
 
 #[derive(clap::Args, Clone, Debug)]
 struct Watches {
-    /// A node's gRPC door.
+    /// `host:port` of a node's gRPC listener.
     #[arg(long)]
     endpoint: String,
     #[arg(long, default_value_t = 1_000)]

@@ -1,11 +1,11 @@
-//! The session of one client, which names its writes as Kontiki's own client does.
+//! One client's session, which attaches idempotency keys to writes as Kontiki's own client does.
 
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use kv_proto::kv::v1::Once;
 
-/// A session, with the name of its next write.
+/// A session, with the idempotency key of its next write.
 #[derive(Debug)]
 pub struct Session(Once);
 
@@ -18,7 +18,7 @@ impl Session {
         })
     }
 
-    /// The name for a write of this key.
+    /// The idempotency key for a write of this key.
     pub fn next(&mut self, key: Bytes) -> Once {
         self.0.sequence += 1;
         Once {
@@ -29,7 +29,7 @@ impl Session {
     }
 }
 
-/// What no other client of any run has.
+/// An id that is unique across clients and runs.
 pub fn unique(client: u64) -> String {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     format!(

@@ -62,7 +62,7 @@ pub fn run(args: &Single) -> Result<()> {
     let mut due = began;
     while began.elapsed().as_secs_f64() < args.seconds {
         for server in &mut servers {
-            // Whoever is late doesn't hurry: the next read would only meet what delayed this one.
+            // A late client does not catch up: its next read would only hit the same stall.
             due = (due + pause).max(Instant::now());
             thread::sleep(due.saturating_duration_since(Instant::now()));
             let name = match args.keys {

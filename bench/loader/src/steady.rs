@@ -1,5 +1,5 @@
-//! Writes at a steady rate over RESP, whatever happens: how long each took from when it was due, how many failed, and
-//! for how long a key could not be written.
+//! Open-loop writes over RESP. Reports latency from when each was due, the number of failures, and
+//! how long a key was unwritable.
 
 use std::time::Duration;
 

@@ -57,7 +57,7 @@ impl Triples {
                 triple.age += 1;
                 triple.version = 0;
                 let differs =
-                    || Status::failed_precondition("a key differs that nobody else writes");
+                    || Status::failed_precondition("a key changed that only this client writes");
                 failed.and_then(|_| Err(differs()))
             }
         }

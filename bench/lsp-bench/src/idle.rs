@@ -1,4 +1,4 @@
-//! Connections that say nothing but that they live.
+//! Idle connections, which send only heartbeats.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! What a sender stamps, and what a receiver counts.
+//! Timestamps messages at the sender, and measures them at the receiver.
 
 use std::time::Duration;
 

@@ -7,13 +7,13 @@ use tokio::net::TcpStream;
 /// Commands that are sent before their answers are read.
 const TOGETHER: usize = 500;
 
-/// Where the game keeps somebody's account.
+/// The key of a player's account.
 fn key(name: &str) -> String {
     format!("accounts/mud/person/{name}")
 }
 
-/// Gives everybody an account with the password of the first one. All names are as long as that one's: so a record
-/// with another name in its place is that person's.
+/// Copies the first player's account, with its password, to all others. All names have the same
+/// length, so replacing the name in the record suffices.
 pub(crate) async fn copy(at: &str, first: &str, names: impl Iterator<Item = String>) -> Result<()> {
     let mut database = BufReader::new(TcpStream::connect(at).await?);
     let get = command(&[b"GET", key(first).as_bytes()]);

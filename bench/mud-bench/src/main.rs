@@ -1,7 +1,7 @@
-//! Load for the text game: many players, each with a telnet connection, and one command a second.
+//! Load for the text game: many players, each with a telnet connection and one command a second.
 //!
-//! Everybody comes in and walks to a room of their own choice; then it is measured how long answers take. Of a command it
-//! is known what only its own answer says, so what others do in the room isn't taken for it.
+//! Each player logs in and walks to a random room; then reply latency is measured. A reply is
+//! recognized by text that only it contains, so other players' output is not mistaken for it.
 
 mod accounts;
 
@@ -23,8 +23,8 @@ use tokio::time::{sleep_until, timeout};
 /// Rooms on each side of the world.
 const SIDE: u64 = 32;
 
-/// People who come in at the same time.
-const AT_THE_DOOR: usize = 64;
+/// Concurrent logins.
+const LOGINS_MAX: usize = 64;
 
 const PASSWORD: &str = "secret1";
 
@@ -53,11 +53,12 @@ enum Command {
         players: u64,
         #[arg(long, default_value_t = 20)]
         seconds: u64,
-        /// The RESP door of the database with the game's accounts: then only the first player signs up, and the others
-        /// get copies of that account. Each sign-up costs 20 ms of a processor for its password.
+        /// The RESP listener of the database with the game's accounts. If given, only the first
+        /// player signs up, and the others get copies of that account: each sign-up costs 20 ms of
+        /// CPU time for password hashing.
         #[arg(long)]
         accounts: Option<String>,
-        /// The game's processes: then it is measured how much processor time a command takes them.
+        /// The game's processes, to measure their CPU time per command.
         #[arg(long, value_delimiter = ',')]
         pids: Vec<u32>,
     },
@@ -113,8 +114,8 @@ fn world() -> String {
     text
 }
 
-/// Microseconds of processor time that these processes have used, in user space and in the system.
-fn processor_time(pids: &[u32]) -> Result<[f64; 2]> {
+/// The user and system CPU time of these processes, in microseconds.
+fn cpu_time(pids: &[u32]) -> Result<[f64; 2]> {
     let mut sum = [0.0; 2];
     for pid in pids {
         let text = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
@@ -142,8 +143,8 @@ async fn play(
         maximum: limit.maximum,
     };
     setrlimit(Resource::Nofile, all)?;
-    let (door, inside) = (
-        Arc::new(Semaphore::new(AT_THE_DOOR)),
+    let (logins, inside) = (
+        Arc::new(Semaphore::new(LOGINS_MAX)),
         Arc::new(AtomicU64::new(0)),
     );
     // When it begins, and when it ends.
@@ -151,21 +152,21 @@ async fn play(
     let mut all = JoinSet::new();
     let begun = Instant::now();
     if let Some(accounts) = accounts {
-        // Somebody who doesn't play, and leaves at once.
+        // An extra player, who signs up and leaves.
         let first = name(players);
         Player::come(&at, &first, players).await?;
         accounts::copy(&accounts, &first, (0..players).map(name)).await?;
     }
     for number in 0..players {
-        let (at, door, inside, span) = (
+        let (at, logins, inside, span) = (
             at.clone(),
-            Arc::clone(&door),
+            Arc::clone(&logins),
             Arc::clone(&inside),
             span.clone(),
         );
         all.spawn(async move {
             let mut player = {
-                let _place = door.acquire().await?;
+                let _place = logins.acquire().await?;
                 let name = name(number);
                 let come = Player::come(&at, &name, number);
                 timeout(DEADLINE, come)
@@ -188,10 +189,10 @@ async fn play(
     let start = tokio::time::Instant::now() + Duration::from_secs(3);
     go.send_replace(Some((start, start + Duration::from_secs(seconds))));
     sleep_until(start).await;
-    let before = processor_time(pids)?;
+    let before = cpu_time(pids)?;
     // One for each second, so that a pause is told from too much to do.
     let mut by_second = vec![Histogram::<u64>::new(3)?; seconds as usize];
-    // Everybody stays until the last answer: 5,000 who leave would be another measurement.
+    // All players stay until the last reply: 5,000 logouts would distort the measurement.
     let mut stay = Vec::new();
     while let Some(measured) = all.join_next().await {
         let (player, latencies) = measured??;
@@ -200,7 +201,7 @@ async fn play(
         }
         stay.push(player);
     }
-    let after = processor_time(pids)?;
+    let after = cpu_time(pids)?;
     let mut latencies = Histogram::<u64>::new(3)?;
     let mut slowest = Vec::new();
     for second in &by_second {
@@ -323,7 +324,7 @@ impl Player {
                 _ => ("help look".to_owned(), "Also:".to_owned()),
             };
             self.ask(&line, &answer).await?;
-            // From when it should have been sent: a late one counts as what it is for whoever waits.
+            // Measured from when it was due, to avoid coordinated omission.
             latencies.push(due.elapsed().as_nanos() as u64);
             due += Duration::from_secs(1);
         }

@@ -1,13 +1,12 @@
-//! Draws a leader's death: what succeeded in each moment before, during and after.
+//! Draws a failover: successful operations over time.
 
 use anyhow::Result;
 use plotters::chart::{ChartBuilder, SeriesLabelPosition};
-use plotters::element::PathElement;
 use plotters::series::LineSeries;
 use plotters::style::{Color as _, IntoFont as _, WHITE};
 use serde::Deserialize;
 
-use crate::{Area, BLUE, ORANGE};
+use crate::{Area, BLUE, ORANGE, label};
 
 pub const HEIGHT: u32 = 170;
 
@@ -22,7 +21,7 @@ pub struct Panel {
 }
 
 impl Panel {
-    /// What is usual before the death, and a third more: bursts are cut off there.
+    /// Four thirds of the mean rate before the kill. Bursts are clipped there.
     fn top(&self) -> f64 {
         let before = (-self.first_ms / self.bucket_ms) as usize;
         let usual = self.reads.iter().take(before).sum::<u32>();
@@ -56,14 +55,11 @@ impl Panel {
             ("writes", &self.writes, ORANGE),
         ] {
             let line = LineSeries::new(self.points(series, top), colour.stroke_width(1));
-            chart
-                .draw_series(line)?
-                .label(name)
-                .legend(move |(x, y)| PathElement::new([(x, y), (x + 16, y)], colour));
+            label(chart.draw_series(line)?, name, colour);
         }
         chart
             .configure_series_labels()
-            // Right after the death there is nothing that it could hide.
+            // Right after the kill, where the legend hides no data.
             .position(SeriesLabelPosition::Coordinate(182, 4))
             .background_style(WHITE)
             .draw()?;

@@ -1,13 +1,12 @@
-//! Draws how something grows with a number of groups or nodes.
+//! Draws a figure against the number of groups or nodes.
 
 use anyhow::Result;
 use plotters::chart::{ChartBuilder, SeriesLabelPosition};
-use plotters::element::PathElement;
 use plotters::series::LineSeries;
 use plotters::style::{Color as _, IntoFont as _, WHITE};
 use serde::Deserialize;
 
-use crate::{Area, BLUE, ORANGE};
+use crate::{Area, BLUE, ORANGE, label};
 
 pub const HEIGHT: u32 = 270;
 
@@ -46,10 +45,7 @@ impl Panel {
             .draw()?;
         for ((name, points), colour) in self.lines.iter().zip([BLUE, ORANGE]) {
             let line = LineSeries::new(points.iter().copied(), colour.filled()).point_size(3);
-            chart
-                .draw_series(line)?
-                .label(name)
-                .legend(move |(x, y)| PathElement::new([(x, y), (x + 16, y)], colour));
+            label(chart.draw_series(line)?, name, colour);
         }
         if self.lines.len() > 1 {
             chart

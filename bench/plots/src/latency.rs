@@ -3,12 +3,11 @@
 use anyhow::Result;
 use plotters::chart::{ChartBuilder, SeriesLabelPosition};
 use plotters::coord::combinators::IntoLogRange as _;
-use plotters::element::PathElement;
 use plotters::series::LineSeries;
 use plotters::style::{Color as _, IntoFont as _, WHITE};
 use serde::Deserialize;
 
-use crate::{Area, BLUE, GREEN, ORANGE};
+use crate::{Area, BLUE, GREEN, ORANGE, label};
 
 pub const HEIGHT: u32 = 300;
 
@@ -48,10 +47,7 @@ impl Panel {
             .draw()?;
         for ((name, points), colour) in self.lines.iter().zip([BLUE, ORANGE, GREEN]) {
             let line = LineSeries::new(points.iter().copied(), colour.filled()).point_size(3);
-            chart
-                .draw_series(line)?
-                .label(name)
-                .legend(move |(x, y)| PathElement::new([(x, y), (x + 16, y)], colour));
+            label(chart.draw_series(line)?, name, colour);
         }
         chart
             .configure_series_labels()

@@ -1,7 +1,7 @@
-//! Draws what benchmarks found: `plots failover`, `plots growth` or `plots latency`.
+//! Draws benchmark results: `plots failover`, `plots growth` or `plots latency`.
 //!
-//! Reads a list of panels as JSON from standard input and writes an SVG to standard output. A
-//! program of its own, so that no other build has to compile what draws.
+//! Reads a list of panels as JSON from standard input and writes an SVG to standard output. It is a
+//! separate program, so that no other build compiles the plotting library.
 
 mod failover;
 mod growth;
@@ -10,8 +10,10 @@ mod latency;
 use std::{env, io};
 
 use anyhow::{Result, bail};
+use plotters::chart::SeriesAnno;
 use plotters::coord::Shift;
 use plotters::drawing::{DrawingArea, IntoDrawingArea as _};
+use plotters::element::PathElement;
 use plotters::prelude::SVGBackend;
 use plotters::style::{RGBColor, WHITE};
 
@@ -45,7 +47,14 @@ fn main() -> Result<()> {
     }
 }
 
-/// Prints panels of some height, so many in a row.
+/// Adds a series to its chart's legend.
+fn label(series: &mut SeriesAnno<'_, SVGBackend<'_>>, name: &str, colour: RGBColor) {
+    series
+        .label(name)
+        .legend(move |(x, y)| PathElement::new([(x, y), (x + 16, y)], colour));
+}
+
+/// Prints a grid of panels of the given height.
 fn print<P>(
     panels: &[P],
     columns: usize,

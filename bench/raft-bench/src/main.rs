@@ -1,13 +1,12 @@
 //! Consensus cores side by side in one in-memory harness.
 //!
-//! Three members of one group in one process, no network and no disk: a message is a value
-//! in a queue, storage is a vector. What is left is the core's own work. A proposal counts
-//! once the leader has handed it out as committed and has been told that it is applied; a
-//! window bounds how many are under way.
+//! Three members of one group run in one process, without network or disk: a message is a value in
+//! a queue, and storage is a vector. Only the core's own work remains. A proposal counts once the
+//! leader has committed and applied it; a window bounds the proposals in flight.
 //!
-//! `kontiki` and `raft-rs` are stepped by one thread and the same loop. `openraft` brings its
-//! own tasks and channels; it runs on a tokio runtime with one thread, which is its fastest
-//! here, and its clients use the call that doesn't wait for the answer before the next one.
+//! `kontiki` and `raft-rs` are stepped by one thread and the same loop. `openraft` brings its own
+//! tasks and channels; it runs on a single-threaded tokio runtime, which is its fastest here, and
+//! its clients pipeline their calls.
 
 use std::time::{Duration, Instant};
 
@@ -33,7 +32,7 @@ struct Args {
     core: Core,
     #[arg(long, default_value_t = 1_000_000)]
     proposals: u64,
-    /// Proposals under way at most.
+    /// The maximum number of proposals in flight.
     #[arg(long, default_value_t = 256)]
     window: u64,
     #[arg(long, default_value_t = 64)]
@@ -44,7 +43,7 @@ struct Args {
 trait Group {
     /// Proposes at the leader.
     fn propose(&mut self, data: Bytes) -> Result<()>;
-    /// Lets every member do what it has to do, and delivers what they said.
+    /// Steps every member, and delivers their messages.
     fn step(&mut self, elapsed: Duration);
     /// Proposals that the leader has applied.
     fn applied(&self) -> u64;

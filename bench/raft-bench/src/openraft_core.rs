@@ -296,7 +296,7 @@ pub fn measure(proposals: u64, window: u64, bytes: usize) -> Result<Duration> {
     })
 }
 
-/// Keeps `window` proposals under way, half of it in each call.
+/// Keeps `window` proposals in flight, half of them in each call.
 async fn write_all(leader: &Node, proposals: u64, window: u64, data: &Data) -> Result<()> {
     let batch = (window / 2).max(1);
     let mut started = 0;

@@ -1,4 +1,4 @@
-//! Certificates for systems that are measured over TLS, and what they agree on with their clients.
+//! Certificates for systems that are measured over TLS, and the cipher that they negotiate.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::sh;
 
-/// An authority, and one certificate of it for this machine.
+/// A CA, and a certificate that it signed for this machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Certificates(PathBuf);
 
@@ -15,7 +15,7 @@ pub(crate) struct Certificates(PathBuf);
 #[derive(Clone, Debug)]
 pub(crate) struct Encrypted {
     pub(crate) port: u16,
-    /// Whom clients believe.
+    /// The trusted CA.
     pub(crate) authority: PathBuf,
 }
 

@@ -31,11 +31,11 @@ const MIXED_CLIENTS: u32 = 64;
 /// How leaders serve reads, by the names that operators use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Policy {
-    /// Each batch of reads asks a majority.
+    /// ReadIndex: a quorum round for each batch of reads.
     Off,
     /// A new leader waits for the old lease.
     WaitOut,
-    /// Followers promise to elect nobody else.
+    /// Followers promise not to elect another leader.
     Promised,
     /// The log is the lease.
     Log,
@@ -92,8 +92,8 @@ struct Place {
     read_p99_ms: f64,
     write_p50_ms: f64,
     write_p99_ms: f64,
-    /// Of one client that does one read after the other, which the simulated world doesn't need:
-    /// nobody waits for a CPU there.
+    /// Latencies of a single sequential client. Not measured in the simulator, which has no CPU
+    /// contention.
     #[serde(default)]
     single: Option<Single>,
 }

@@ -187,8 +187,7 @@ pub(crate) fn wait_until(what: &str, mut ready: impl FnMut() -> Result<bool>) ->
     Ok(())
 }
 
-/// Ticks that the host of a virtual machine gave to others, and all ticks: `steal` and the sum of the first eight columns of
-/// `/proc/stat` (`man 5 proc_stat`).
+/// `steal` and the sum of the first eight columns of `/proc/stat`, in ticks (`man 5 proc_stat`).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stolen(u64, u64);
 

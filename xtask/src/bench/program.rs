@@ -1,4 +1,4 @@
-//! Programs that say in lines what they have to say, and end when their input does.
+//! Line-oriented child programs, which exit when their input ends.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};

@@ -1,4 +1,4 @@
-//! Groups of slots: what clients notice while slots move, and what groups cost.
+//! Sharding: the effect of slot migration on clients, and the cost of groups.
 
 mod idle;
 mod simulated;
@@ -44,9 +44,10 @@ struct Round {
     single: Seen,
     quiet: Seen,
     moving: Seen,
-    /// Percent of the machine's CPU time that its host kept back, while nothing moves and while slots do.
+    /// The percentage of CPU steal time, without and with migration.
     stolen: [f64; 2],
-    /// For how long nobody served slots that moved under load, at most, as the nodes tell it; in milliseconds.
+    /// The longest unavailability of migrating slots under load, as the nodes report it, in
+    /// milliseconds.
     frozen: f64,
     /// MB a second: under load, alone, and alone with long values.
     loaded: Option<f64>,

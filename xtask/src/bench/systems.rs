@@ -263,7 +263,7 @@ impl Programs {
         }
         command.arg("--").args(&running.serve_args);
         if running.system == System::Kontiki1 {
-            // Whoever doesn't encrypt is served as ever.
+            // Plaintext clients are still accepted.
             let certificates = self.certificates.node().display().to_string();
             command.args(["--tls-optional", "--tls-dir", &certificates]);
             running.encrypted = Some(self.certificates.at(resp));
@@ -351,7 +351,7 @@ impl Programs {
     }
 }
 
-/// The first of a block of ports that nobody listens on now: other programs may run here, too.
+/// The first of a block of currently free ports: other programs may run here, too.
 pub(crate) fn free_ports() -> Result<u16> {
     (25_000..32_000)
         .step_by(100)
@@ -359,7 +359,7 @@ pub(crate) fn free_ports() -> Result<u16> {
         .context("no block of free ports between 25000 and 32000")
 }
 
-/// Whether nobody listens on a system's ports.
+/// Whether all of a system's ports are free.
 fn are_free(base: u16) -> bool {
     (base..base + PORTS).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
 }

@@ -27,14 +27,10 @@ const RETIRED: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// The benchmarks are not checked.
-const BENCHMARKS: [&str; 2] = ["bench/", "xtask/src/bench"];
-
 /// The game's fiction is exempt, and the glossary explains retired identifiers.
 fn is_checked(file: &Source) -> bool {
     let is_manual = file.is("md") && !file.path.starts_with("crates/");
-    let is_code = file.is("rs") || file.is("proto");
-    let is_source = is_code && !BENCHMARKS.iter().any(|it| file.path.starts_with(it));
+    let is_source = file.is("rs") || file.is("proto");
     (is_manual || is_source) && !file.path.contains("mud") && !file.path.ends_with("glossary.md")
 }
 

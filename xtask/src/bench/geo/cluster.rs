@@ -26,14 +26,14 @@ const NAMESPACES: [&str; 5] = [
 ];
 /// How many of them are in the first region.
 const NEAR: usize = 3;
-/// Who must lead so that the nearest majority is so many milliseconds away.
+/// The node that must lead, and the resulting round trip to the nearest majority in milliseconds.
 const PLACES: [(usize, f64); 3] = [(1, 0.2), (4, 30.0), (5, 100.0)];
 const KEYS: &str = "10000";
 /// Of the Redis that is asked in turn with the leader.
 const REDIS_PORT: &str = "6399";
-/// Deaths that are measured; the one in the middle is shown.
+/// Failovers that are measured; the median one is shown.
 pub(super) const DEATHS: usize = 3;
-/// How often a leader is killed until so many next ones were in the client's region.
+/// The most leaders killed to get [`DEATHS`] successors in the client's region.
 const DEATHS_MAX: usize = 15;
 
 /// Whether namespaces can be joined here; says why not.
@@ -326,8 +326,8 @@ impl<'a> Cluster<'a> {
         ))
     }
 
-    /// Measures some deaths, and returns the one in the middle by the first acknowledged write:
-    /// how long nobody leads is drawn, and now and then two nodes stand against each other.
+    /// Measures several failovers, and returns the median by the first acknowledged write: election
+    /// timeouts are random, and votes are sometimes split.
     fn failover(&mut self, quick: bool) -> Result<Failover> {
         let wanted = if quick { 1 } else { DEATHS };
         let mut seen = Vec::new();

@@ -78,8 +78,8 @@ fn of_policy(results: &[Measured], policy: Policy) -> Vec<Row> {
     for (at, distance) in ["0.2", "30", "100"].into_iter().enumerate() {
         let place = own.and_then(|it| it.places.get(at));
         let single = place.and_then(|place| place.single);
-        let everybody = place.map(|place| place.read_p99_ms);
-        let reads = single.map(|it| it.kontiki[1]).or(everybody);
+        let under_load = place.map(|place| place.read_p99_ms);
+        let reads = single.map(|it| it.kontiki[1]).or(under_load);
         let redis = single.and_then(|it| Some(it.redis?[1]));
         let what = format!("`{name}`: GET, majority {distance} ms away, p99");
         let mut row = bounded(&what, (reads, redis), "ms", "< 1", |ms| ms < 1.0);

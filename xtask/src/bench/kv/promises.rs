@@ -1,5 +1,4 @@
-//! What the database promises beyond single keys, and what that costs: transactions, locks, writes that can be
-//! repeated, watches, backups.
+//! The cost of transactions, locks, idempotent writes, watches and backups.
 
 use std::process::Command;
 use std::thread;

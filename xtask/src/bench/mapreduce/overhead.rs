@@ -1,4 +1,4 @@
-//! What tasks cost that have nothing to do, and what a worker costs that dies.
+//! The overhead of empty tasks, and the cost of a worker's failure.
 
 use std::fs;
 use std::process::{Command, Stdio};
