@@ -15,22 +15,22 @@ use crate::limits::{
     DATAGRAM_BYTES_BASE, LENGTH_BYTES_MAX, PAYLOAD_BYTES_MAX, UDP_BYTES_MAX, WINDOW_MESSAGES_MAX,
 };
 
-/// How lost messages are found and sent again.
+/// The strategy for loss detection and retransmission.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Recovery {
-    /// On epochs only, each message backing off on its own: the specification.
+    /// Retransmits on epochs only, with per-message backoff, as in the specification.
     #[default]
     Epochs,
-    /// From measured round trips: fast retransmission by packet and time threshold,
-    /// probe timeouts, pacing under a bandwidth model. Epochs keep heartbeats and loss of
-    /// the connection.
+    /// Based on measured round trips: fast retransmission by packet and time threshold, probe
+    /// timeouts, pacing under a bandwidth model. Epochs still drive heartbeats and failure
+    /// detection.
     Adaptive,
 }
 
 /// How received messages are acknowledged.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Acks {
-    /// One Ack for each Data message, duplicates included: the specification's habit.
+    /// One Ack for each Data message, duplicates included, as in the specification.
     #[default]
     Each,
     /// One `CAck` for all that arrived in order between two calls of `poll_transmit`, and
@@ -41,18 +41,18 @@ pub enum Acks {
 /// Which version of the protocol an endpoint speaks.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Protocol {
-    /// Version 1 only: to a peer indistinguishable from an original.
+    /// Version 1 only: on the wire, indistinguishable from the course's implementation.
     #[default]
     V1,
-    /// Version 2 only. A client takes no version 1 answer, a server answers no version 1
-    /// Connect. A man in the middle cannot make the ends talk in the clear.
+    /// Version 2 only. A client accepts no version 1 reply, and a server answers no version 1
+    /// Connect, so a man in the middle cannot force a downgrade to plaintext.
     V2,
     /// Version 2 with peers that support it, version 1 with the others. An attacker who can forge
     /// the server's reply can force version 1.
     Auto,
 }
 
-/// When a server asks a client to prove its address before it keeps anything of it.
+/// When a server validates a client's address before it allocates state for it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Validation {
     /// While more than a quarter of `unproven_connections_max` are unproven. Until then a
@@ -66,42 +66,42 @@ pub enum Validation {
 /// The secrets of version 2.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Keys {
-    /// A server's identity. Without one, each endpoint generates its own, which clients cannot pin.
+    /// A server's private key. Without one, each endpoint generates its own, which clients cannot
+    /// pin.
     pub secret: Option<SecretKey>,
-    /// The server that a client talks to, and no other. Without it, any server is
-    /// believed: that stops eavesdroppers, but not a man in the middle.
+    /// The pinned public key of the server. Without it, a client trusts any server, which stops
+    /// eavesdroppers but not a man in the middle.
     pub server: Option<PublicKey>,
-    /// A secret that both ends must have.
+    /// A pre-shared key that both ends must have.
     pub shared: Option<SharedKey>,
 }
 
-/// How connections of an endpoint behave.
+/// The configuration of an endpoint's connections.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Config {
     /// Epochs without any message after which the peer is lost. Default 5, at least 1.
     pub epoch_limit: u32,
-    /// The length of an epoch: retransmissions (in [`Recovery::Epochs`]), heartbeats
-    /// and the loss of connections happen on its ticks. Default 2 s, at least 1 ms.
+    /// The length of an epoch: retransmissions (in [`Recovery::Epochs`]), heartbeats and failure
+    /// detection happen on its ticks. Default 2 s, at least 1 ms.
     pub epoch: Duration,
-    /// How far past the oldest unacknowledged message another may be sent, itself
-    /// included. Default 1, at most 65,536.
+    /// The sliding window, in messages from the oldest unacknowledged one. Default 1, at most
+    /// 65,536.
     pub window_size: usize,
     /// The longest pause, in epochs, between two sends of a message. Default 0: it is sent
     /// in every epoch. Has no effect in [`Recovery::Adaptive`].
     pub max_backoff_interval: u32,
-    /// How many messages may be unacknowledged. Default 1. Binds beside
-    /// `window_size`; larger than it, it has no effect.
+    /// The limit on unacknowledged messages. Default 1. A value above `window_size` has no effect.
     pub max_unacked_messages: usize,
 
     /// How losses are repaired. Default [`Recovery::Epochs`].
     pub recovery: Recovery,
     /// How messages are acknowledged. Default [`Acks::Each`].
     pub acks: Acks,
-    /// What to assume of a round trip before one is measured, in [`Recovery::Adaptive`].
-    /// Default 333 ms (RFC 9002).
+    /// The round-trip time assumed before the first sample, in [`Recovery::Adaptive`]. Default 333
+    /// ms (RFC 9002).
     pub initial_rtt: Duration,
-    /// How many times the bytes received from a client a server sends to it before the
-    /// client proved that it receives. Default 3 (RFC 9000). Zero is no limit: only for
+    /// The anti-amplification limit: until a client's address is validated, a server sends it at
+    /// most this multiple of the bytes received. Default 3 (RFC 9000). Zero is no limit: only for
     /// networks without address spoofing.
     pub amplification_factor: u32,
 
@@ -113,44 +113,44 @@ pub struct Config {
     pub send_messages_max: usize,
     /// Bytes written and not yet acknowledged on a connection. Default 16 MiB.
     pub send_bytes_max: usize,
-    /// Messages received in order that the application hasn't read; with this many, the
-    /// oldest Ack is withheld, so that the peer's window closes. Default 4,096.
+    /// The limit on received, unread messages. At the limit the oldest Ack is withheld, which
+    /// closes the peer's window (backpressure). Default 4,096.
     pub receive_messages_max: usize,
-    /// The same in bytes, those that arrived early included. Default 4 MiB.
+    /// The same in bytes, including out-of-order messages. Default 4 MiB.
     pub receive_bytes_max: usize,
-    /// How far past the next message in order one is kept. Beyond, it is dropped
+    /// The reorder buffer, in messages past the next expected one. Later ones are dropped
     /// unacknowledged. Default 2,048. Should be at least the peer's window.
     pub reorder_messages_max: usize,
 
-    /// Which versions are spoken. Default [`Protocol::V1`]. The fields below up to
-    /// `key_update_packets` are of version 2, which in turn has no use for `window_size`,
-    /// `max_unacked_messages`, `max_backoff_interval`, `recovery`, `acks`,
-    /// `payload_bytes_max`, `receive_messages_max` and `reorder_messages_max`.
+    /// The enabled versions. Default [`Protocol::V1`]. The fields below up to `key_update_packets`
+    /// apply to version 2, which ignores `window_size`, `max_unacked_messages`,
+    /// `max_backoff_interval`, `recovery`, `acks`, `payload_bytes_max`, `receive_messages_max` and
+    /// `reorder_messages_max`.
     pub protocol: Protocol,
     /// The secrets of version 2. Default none.
     pub keys: Keys,
-    /// When a server demands proof of an address first.
+    /// When a server validates a client's address first.
     pub validation: Validation,
     /// The longest message that may be written, and that a peer may write, in version 2.
     /// Default 1 MiB; less than `send_bytes_max` and `receive_bytes_max`.
     pub message_bytes_max: usize,
-    /// The longest datagram that is tried on a path, without the headers of IP and UDP.
-    /// Default 1,472: Ethernet with IPv4. At least 1,200, at most 65,507.
+    /// The largest datagram that path MTU discovery tries, without IP and UDP headers. Default
+    /// 1,472: Ethernet with IPv4. At least 1,200, at most 65,507.
     pub datagram_bytes_max: usize,
-    /// How long an acknowledgement may wait for company. Default 5 ms, at least 1 ms.
+    /// How long an acknowledgement may be delayed for batching. Default 5 ms, at least 1 ms.
     pub ack_delay_max: Duration,
-    /// While no more than this is unacknowledged, it is repeated with new data: a lost message
-    /// then waits for the next one, not for a timer. Default 1,024; zero repeats nothing.
+    /// While at most this many bytes are unacknowledged, they are resent with new data, so the next
+    /// message repairs a loss before any timer fires. Default 1,024; zero disables this.
     pub repeat_bytes_max: usize,
-    /// Datagrams after which the keys of a direction change. Default 2^24; at least 16.
+    /// The number of datagrams between key updates in one direction. Default 2^24; at least 16.
     pub key_update_packets: u64,
 
-    /// Connections of an endpoint, those that are over but not read out included.
-    /// Default 16,384. A Connect beyond it is dropped.
+    /// Connections of an endpoint, including ended ones with unread messages. Default 16,384. A
+    /// Connect beyond it is dropped.
     pub connections_max: usize,
     /// Connections from one IP address. Default 4,096.
     pub connections_per_address_max: usize,
-    /// Connections whose client hasn't proved yet that it receives. Default 1,024.
+    /// Connections whose client address is not yet validated. Default 1,024.
     pub unproven_connections_max: usize,
     /// Received bytes that all connections of an endpoint hold. Data beyond it is
     /// dropped unacknowledged. Default 256 MiB.
@@ -193,8 +193,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// What we use between our own ends and towards an original: a window of 200, losses
-    /// repaired from round trips, acknowledgements coalesced.
+    /// The recommended configuration, also with the course's implementation as peer: a window of
+    /// 200, adaptive recovery and coalesced acknowledgements.
     #[must_use]
     pub fn adaptive() -> Self {
         Self {
@@ -317,7 +317,7 @@ impl core::ops::Deref for ValidConfig {
     }
 }
 
-/// A field of a [`Config`] that makes no sense.
+/// An invalid field of a [`Config`].
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ConfigError {
     /// A number out of its bounds.
@@ -327,9 +327,9 @@ pub enum ConfigError {
         field: &'static str,
         /// Its value.
         value: u64,
-        /// The least that it may be.
+        /// The minimum.
         min: u64,
-        /// The most that it may be.
+        /// The maximum.
         max: u64,
     },
     /// A duration is out of range.

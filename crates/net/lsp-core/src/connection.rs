@@ -32,43 +32,43 @@ pub enum Side {
     Server,
 }
 
-/// What the application should know.
+/// A connection event for the application.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Event {
     /// The connection is open and has its id. On a server: a client connected.
     Connected,
-    /// The server answers our Connects, but not to their number. Either it is an end of the
-    /// course's years before 2021, which knows no such number, or it holds an older connection of
-    /// our address. In both cases [`Endpoint::connect_unnumbered`](crate::Endpoint) from another
-    /// address comes through; this connection goes on asking.
+    /// The server answers our Connects without echoing their sequence number. Either it implements
+    /// the course's protocol from before 2021, which has no such number, or it holds an older
+    /// connection from our address. In both cases [`Endpoint::connect_unnumbered`](crate::Endpoint)
+    /// from another address succeeds; this connection keeps retrying.
     Unnumbered,
-    /// There is something to read where there was nothing.
+    /// The connection has become readable.
     Readable,
-    /// There is room to write again after [`WriteError::Full`].
+    /// The connection has become writable again after [`WriteError::Full`].
     Writable,
-    /// Closed by us, and all that was written was acknowledged. The connection is gone.
+    /// Closed locally, with all written messages acknowledged. The connection is removed.
     Closed,
-    /// The peer was silent for too long. What it sent in order can still be read; what
-    /// was written and not acknowledged may or may not have arrived.
+    /// The peer timed out. Messages received in order can still be read; unacknowledged ones may or
+    /// may not have arrived.
     Lost,
 }
 
-/// What happened on a connection, counted.
+/// A connection's counters.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Stats {
     /// Data messages sent for the first time.
     pub data_sent: u64,
     /// Data messages sent again.
     pub data_resent: u64,
-    /// Losses found by round trips, probes included.
+    /// Losses detected by adaptive recovery, including probes.
     pub losses: u64,
     /// Data messages that arrived for the first time and were kept.
     pub data_received: u64,
     /// Data messages that had arrived before.
     pub duplicates: u64,
-    /// Data messages dropped for want of room or for being too early.
+    /// Data messages dropped because the buffer was full or they were too far out of order.
     pub data_dropped: u64,
-    /// Messages that name another connection, or make no sense in this phase.
+    /// Messages that name another connection, or are invalid in this phase.
     pub strays: u64,
 }
 
@@ -332,7 +332,7 @@ impl Connection {
         Some(next)
     }
 
-    /// The next thing that the application should know.
+    /// The next event for the application.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
@@ -343,7 +343,7 @@ impl Connection {
         self.side
     }
 
-    /// Where the connection is in its life.
+    /// The connection's lifecycle phase.
     #[must_use]
     pub const fn phase(&self) -> Phase {
         self.phase
@@ -361,26 +361,26 @@ impl Connection {
         self.isn
     }
 
-    /// What happened so far.
+    /// The connection's counters.
     #[must_use]
     pub const fn stats(&self) -> Stats {
         self.stats
     }
 
-    /// What is known of the path; `None` unless recovery is adaptive.
+    /// Round-trip and bandwidth estimates; `None` unless recovery is adaptive.
     #[must_use]
     pub fn path(&self) -> Option<Path> {
         self.recovery.as_ref().map(|recovery| recovery.path())
     }
 
-    /// Whether the peer proved that it receives what is sent to its address.
+    /// Whether the peer's address is validated.
     #[must_use]
     pub const fn is_proven(&self) -> bool {
         self.allowance.is_proven()
     }
 
-    /// Whether the peer lives and has acknowledged nothing for so long that it can't understand
-    /// what it is sent.
+    /// Whether the peer is alive but has acknowledged nothing for so long that its dialect must be
+    /// incompatible.
     #[must_use]
     pub fn is_misunderstood(&self) -> bool {
         self.doubt
@@ -417,11 +417,11 @@ impl Connection {
         self.receive.is_withholding()
     }
 
-    /// Asserts what always holds; tests call it after every input.
+    /// Checks the invariants; tests call it after every input.
     ///
     /// # Panics
     ///
-    /// When something that always holds doesn't: a bug.
+    /// If one is violated, which is a bug.
     pub fn check_invariants(&self) {
         self.send.check_invariants();
         self.receive.check_invariants();

@@ -33,11 +33,11 @@ use crate::v2;
 use crate::wire::{self, DecodeError};
 
 stdx::id! {
-    /// A connection of an [`Endpoint`]. Never used again for another.
+    /// Identifies a connection of an [`Endpoint`]. Never reused.
     pub struct Handle("h");
 }
 
-/// Where a datagram goes.
+/// An outgoing datagram's destination and length.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Transmit {
     /// The peer's address.
@@ -46,39 +46,39 @@ pub struct Transmit {
     pub bytes: usize,
 }
 
-/// Why a connection can't be asked for.
+/// An error from opening a connection.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ConnectError {
-    /// This endpoint has one to that address.
+    /// This endpoint already has a connection to that address.
     #[error("a connection to {remote} exists")]
     Exists {
         /// The address.
         remote: SocketAddr,
     },
-    /// There are as many connections as may be.
+    /// The connection limit is reached.
     #[error("{connections} connections are open, the most that the configuration admits")]
     TooMany {
-        /// How many there are.
+        /// The number of connections.
         connections: usize,
     },
 }
 
-/// What an endpoint dropped, counted.
+/// An endpoint's counts of received and dropped datagrams.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct EndpointStats {
     /// Datagrams received.
     pub datagrams: u64,
-    /// Datagrams that are no messages.
+    /// Datagrams that could not be decoded.
     pub malformed: u64,
-    /// Data cut short on the way.
+    /// Data messages with a truncated payload.
     pub short: u64,
-    /// Data changed on the way.
+    /// Data messages with a wrong checksum.
     pub corrupt: u64,
     /// Messages that belong to no connection.
     pub unrouted: u64,
     /// Connects refused for one of the limits.
     pub refused: u64,
-    /// Data dropped because connections together hold as much as may be.
+    /// Data messages dropped at the endpoint's memory limit.
     pub overloaded: u64,
 }
 
@@ -91,7 +91,7 @@ pub enum Version {
     V2,
 }
 
-/// Why a connection is over without our having closed it.
+/// Why a connection ended without a local close.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum EndReason {
     /// The peer was silent for the limit of epochs.
@@ -100,10 +100,10 @@ pub enum EndReason {
     PeerClosed,
     /// The peer doesn't know the connection any more: it has restarted.
     Reset,
-    /// The peer broke the protocol under its own keys: a bug on one of the sides.
+    /// The authenticated peer violated the protocol: a bug on one of the sides.
     Violation,
-    /// The peer lives, but never acknowledged anything: it speaks a dialect that we don't.
-    /// Only after [`Endpoint::connect_unnumbered`].
+    /// The peer is alive but never acknowledged anything: it speaks an unsupported dialect. Only
+    /// after [`Endpoint::connect_unnumbered`].
     Misunderstood,
 }
 
@@ -137,16 +137,15 @@ struct Waiting {
 ///
 /// The same four kinds of methods as [`Connection`], for all of them at once:
 /// [`on_datagram`](Self::on_datagram) and [`on_timeout`](Self::on_timeout) are inputs;
-/// [`connect`](Self::connect), [`write`](Self::write), [`read`](Self::read),
-/// [`close`](Self::close) and [`shut_down`](Self::shut_down) are commands;
-/// [`poll_transmit`](Self::poll_transmit), [`poll_event`](Self::poll_event) and
-/// [`poll_timeout`](Self::poll_timeout) are outputs. The shell's loop: wait for a datagram, a
-/// command or the timeout; give it in; poll transmissions until `None`, then events until
-/// `None`; ask for the timeout.
+/// [`connect`](Self::connect), [`write`](Self::write), [`read`](Self::read), [`close`](Self::close)
+/// and [`shut_down`](Self::shut_down) are commands; [`poll_transmit`](Self::poll_transmit),
+/// [`poll_event`](Self::poll_event) and [`poll_timeout`](Self::poll_timeout) are outputs. The
+/// shell's loop: wait for a datagram, a command or the timeout; pass it in; poll transmissions
+/// until `None`, then events until `None`; ask for the timeout.
 ///
-/// A connection that was closed is gone with [`Event::Closed`]. One that was lost stays
-/// until `read` has returned what is left of it and then
-/// [`ReadError::Lost`](crate::ReadError::Lost), or `close` is called on it.
+/// A connection that was closed is gone with [`Event::Closed`]. One that was lost stays until
+/// `read` has returned its remaining messages and then [`ReadError::Lost`](crate::ReadError::Lost),
+/// or `close` is called on it.
 #[derive(Debug)]
 pub struct Endpoint {
     config: ValidConfig,
@@ -169,7 +168,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// An endpoint that takes connections from clients, version 1 only.
+    /// An endpoint that accepts connections from clients, version 1 only.
     ///
     /// # Panics
     ///
@@ -193,7 +192,7 @@ impl Endpoint {
         Self::new(config, false, &Seed::new([0; KEY_BYTES]))
     }
 
-    /// An endpoint that takes connections from clients, of any version.
+    /// An endpoint that accepts connections from clients, of any version.
     #[must_use]
     pub fn server_seeded(config: ValidConfig, seed: &Seed) -> Self {
         Self::new(config, true, seed)
@@ -232,8 +231,7 @@ impl Endpoint {
         }
     }
 
-    /// Takes a datagram. Whatever it is, it is never an error: what can't be used is
-    /// counted and dropped.
+    /// Handles a datagram. It never fails: invalid datagrams are counted and dropped.
     pub fn on_datagram(&mut self, now: Instant, from: SocketAddr, datagram: &[u8]) {
         self.stats.datagrams += 1;
         if self.config.protocol != Protocol::V1 && v2::packet::is_binary(datagram) {
@@ -334,7 +332,7 @@ impl Endpoint {
         }
     }
 
-    /// Does what is due by the clock. Calling it early, or twice, does nothing.
+    /// Fires the timers that are due. Calling it early, or twice, does nothing.
     pub fn on_timeout(&mut self, now: Instant) {
         // A timer may stay due until the connection had its turn to send, so each is looked
         // at once.
@@ -356,9 +354,9 @@ impl Endpoint {
         }
     }
 
-    /// Appends the next datagram to a buffer, and says where it goes. Connections take
-    /// turns: of one datagram in version 1, of up to 16 in version 2, which a shell can
-    /// hand to the kernel together where they are of one length.
+    /// Appends the next datagram to a buffer, and returns its destination. Connections are served
+    /// round-robin: one datagram each in version 1, and up to 16 in version 2, which a shell can
+    /// pass to the kernel together if their lengths are equal.
     pub fn poll_transmit(&mut self, now: Instant, buffer: &mut Vec<u8>) -> Option<Transmit> {
         let start = buffer.len();
         if let Some(to) = self.binary.poll_stateless(buffer) {
@@ -391,7 +389,7 @@ impl Endpoint {
         None
     }
 
-    /// The next thing that the application should know, and of which connection.
+    /// The next event for the application, and its connection.
     pub fn poll_event(&mut self) -> Option<(Handle, Event)> {
         let (handle, event) = self.events.pop_front()?;
         if let Some(entry) = self.connections.get_mut(&handle) {

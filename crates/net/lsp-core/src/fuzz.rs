@@ -10,7 +10,7 @@ use stdx::Instant;
 pub use self::v2::{codec_v2, codec_v2_samples, endpoint_v2, endpoint_v2_samples};
 use crate::{Config, Endpoint, Message, SeqNum, wire};
 
-/// Whatever reads as a message writes as one that reads the same.
+/// Checks that every decodable message survives an encoding round trip.
 ///
 /// # Panics
 ///
@@ -28,10 +28,9 @@ pub fn codec(bytes: &[u8]) {
     }
 }
 
-/// An endpoint takes any sequence of datagrams and times, and keeps its promises to
-/// itself.
+/// Checks an endpoint's invariants under any sequence of datagrams and times.
 ///
-/// The input is cut into steps of two bytes of what to do and up to 255 bytes of datagram.
+/// The input is split into steps of a two-byte operation and up to 255 bytes of datagram.
 ///
 /// # Panics
 ///

@@ -22,13 +22,13 @@ pub struct SecretKey([u8; KEY_BYTES]);
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub struct PublicKey([u8; KEY_BYTES]);
 
-/// A secret of both ends, mixed into the handshake: without it no client connects.
+/// A pre-shared key, mixed into the handshake: without it no client connects.
 ///
 /// It must be random, not a password: a recorded handshake lets an attacker try guesses.
 #[derive(Clone, Eq, PartialEq)]
 pub struct SharedKey([u8; KEY_BYTES]);
 
-/// Where an endpoint's randomness starts: 32 bytes that are secret.
+/// The secret 32-byte seed of an endpoint's random generator.
 ///
 /// In production they come from the operating system, fresh for each endpoint; two endpoints with
 /// the same seed have the same keys, and knowing it reveals their traffic. In a simulation they
@@ -37,13 +37,13 @@ pub struct SharedKey([u8; KEY_BYTES]);
 pub struct Seed([u8; KEY_BYTES]);
 
 impl SecretKey {
-    /// Takes a private key.
+    /// Wraps a private key.
     #[must_use]
     pub const fn new(bytes: [u8; KEY_BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes, for keeping them.
+    /// The raw key, for storage.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0
@@ -57,7 +57,7 @@ impl SecretKey {
 }
 
 impl PublicKey {
-    /// Takes a public key.
+    /// Wraps a public key.
     #[must_use]
     pub const fn new(bytes: [u8; KEY_BYTES]) -> Self {
         Self(bytes)
@@ -71,7 +71,7 @@ impl PublicKey {
 }
 
 impl SharedKey {
-    /// Takes a secret that the other end has, too.
+    /// Wraps a pre-shared key.
     #[must_use]
     pub const fn new(bytes: [u8; KEY_BYTES]) -> Self {
         Self(bytes)
@@ -84,7 +84,7 @@ impl SharedKey {
 }
 
 impl Seed {
-    /// Takes 32 bytes of the operating system's randomness, or a simulation's.
+    /// Wraps 32 bytes of the operating system's randomness, or a simulation's.
     #[must_use]
     pub const fn new(bytes: [u8; KEY_BYTES]) -> Self {
         Self(bytes)

@@ -33,7 +33,7 @@ pub const DATAGRAM_BYTES_BASE: usize = 1_200;
 /// The longest datagram that UDP carries over IPv4.
 pub const UDP_BYTES_MAX: usize = 65_507;
 
-/// What version 2 writes before a message: its length.
+/// The maximum size of a message's length prefix in version 2.
 pub const LENGTH_BYTES_MAX: usize = 8;
 
 const _: () = assert!(

@@ -14,10 +14,10 @@ stdx::id! {
 }
 
 stdx::id! {
-    /// A message's place in one direction of a connection.
+    /// A message's sequence number in one direction of a connection.
     ///
-    /// The client chooses the first number for both directions; the first Data message
-    /// of each carries the one after it.
+    /// The client chooses the initial number for both directions; the first Data message of each
+    /// carries the one after it.
     pub struct SeqNum("s");
 }
 
@@ -38,13 +38,13 @@ impl SeqNum {
         Self::new(self.get().saturating_sub(1))
     }
 
-    /// The number `count` further on; the last one there is if it is past it.
+    /// Adds `count`, saturating at the largest number.
     #[must_use]
     pub const fn plus(self, count: u64) -> Self {
         Self::new(self.get().saturating_add(count))
     }
 
-    /// How far this number lies behind `earlier`; `None` if it lies before it.
+    /// The distance from `earlier` to this number; `None` if this one is smaller.
     #[must_use]
     pub fn offset_from(self, earlier: Self) -> Option<usize> {
         let distance = self.get().checked_sub(earlier.get())?;
@@ -52,22 +52,22 @@ impl SeqNum {
     }
 }
 
-/// One datagram's meaning.
+/// A decoded datagram.
 #[derive(Clone, Eq, PartialEq)]
 pub enum Message {
     /// A client asks for a connection.
     Connect {
         /// The initial sequence number: data of both directions starts after it.
         isn: SeqNum,
-        /// What the client offers beyond version 1. Empty in version 1; an original
-        /// server never looks at it, which is where a later version announces itself.
+        /// The client's offer of a later version. Empty in version 1; the course's servers ignore
+        /// it.
         offer: Bytes,
     },
-    /// A piece of the application's data.
+    /// Application data.
     Data {
         /// The connection.
         id: ConnId,
-        /// Its place in the sender's direction.
+        /// The sequence number.
         seq: SeqNum,
         /// The application's bytes.
         payload: Bytes,
@@ -76,7 +76,7 @@ pub enum Message {
     Ack {
         /// The connection.
         id: ConnId,
-        /// What is acknowledged.
+        /// The acknowledged sequence number.
         seq: SeqNum,
     },
     /// Acknowledges every message up to and including one.

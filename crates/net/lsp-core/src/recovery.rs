@@ -374,18 +374,18 @@ impl Recovery {
     }
 }
 
-/// What a connection knows of its path; a view for people and metrics.
+/// A connection's round-trip and bandwidth estimates.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Path {
     /// The smoothed round-trip time.
     pub rtt: Duration,
-    /// The shortest one measured.
+    /// The minimum round-trip time.
     pub rtt_min: Option<Duration>,
-    /// The rate that the path was seen to carry, bytes a second; zero if unknown.
+    /// The estimated bandwidth in bytes per second; zero if unknown.
     pub rate: u64,
-    /// How many bytes may be in flight.
+    /// The congestion window.
     pub window_bytes: u64,
-    /// How many are.
+    /// Bytes in flight.
     pub in_flight: u64,
 }
 

@@ -19,10 +19,10 @@
 
 use core::fmt;
 
-/// Where a connection is in its life.
+/// A connection's lifecycle phase.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Phase {
-    /// A client's Connect is in flight. A server's connection never is here.
+    /// A client's Connect is in flight. Servers skip this phase.
     Connecting,
     /// Data flows in both directions.
     Open,
@@ -34,7 +34,7 @@ pub enum Phase {
     Lost,
 }
 
-/// What can change a connection's phase.
+/// An event that changes a connection's phase.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Trigger {
     /// The server acknowledged the Connect.
@@ -48,7 +48,7 @@ pub enum Trigger {
 }
 
 impl Phase {
-    /// All phases, in the order of a life.
+    /// All phases, in lifecycle order.
     pub const ALL: [Self; 5] = [
         Self::Connecting,
         Self::Open,

@@ -31,7 +31,7 @@ const DATA: u8 = 1;
 const ACK: u8 = 2;
 const CACK: u8 = 3;
 
-/// Why a datagram is no message. Its sender hears nothing: it is counted and dropped.
+/// Why a datagram cannot be decoded. It is counted and silently dropped.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum DecodeError {
     /// Longer than any message.
@@ -40,7 +40,7 @@ pub enum DecodeError {
         /// The datagram's length.
         bytes: usize,
     },
-    /// No JSON object of the six fields, or a field of another type.
+    /// Not a JSON object with the six fields, or a field has the wrong type.
     #[error("not a JSON message")]
     NotJson,
     /// A kind that version 1 doesn't have.
@@ -49,23 +49,23 @@ pub enum DecodeError {
         /// The number in the `Type` field.
         kind: i64,
     },
-    /// A negative number where none can be.
+    /// An unsigned field is negative.
     #[error("negative connection id, sequence number or size")]
     Negative,
-    /// A payload shorter than its size: cut on the way.
+    /// The payload is shorter than its declared size.
     #[error("payload of {bytes} bytes is shorter than its size {size}")]
     ShortPayload {
         /// The payload's length.
         bytes: usize,
-        /// What the message says that it should be.
+        /// The declared size.
         size: u64,
     },
-    /// The checksum doesn't match: changed on the way.
+    /// The checksum does not match.
     #[error("checksum {found} should be {expected}")]
     Checksum {
         /// The one in the message.
         found: u16,
-        /// The one that its fields give.
+        /// The computed checksum.
         expected: u16,
     },
 }

@@ -20,13 +20,13 @@ use stdx::{Fingerprint, Instant, Prng};
 use crate::narration;
 use crate::wires::{self, Direction, Link, Wires, World};
 
-/// The server's place among the nodes.
+/// The server's index among the nodes.
 pub const SERVER: usize = 0;
 
 /// What happens to datagrams in flight.
 #[derive(Clone, Debug)]
 pub struct Faults {
-    /// Percent of what the server and the clients write that is dropped.
+    /// The percentage of the server's datagrams that is dropped.
     pub server_drop: u64,
     /// The same for the clients.
     pub client_drop: u64,
@@ -40,9 +40,9 @@ pub struct Faults {
     pub shorten: bool,
     /// Payloads get extra bytes.
     pub lengthen: bool,
-    /// One way, at least and at most.
+    /// The minimum and maximum one-way latency.
     pub latency: (Duration, Duration),
-    /// What each direction carries, if it has a limit.
+    /// The bottleneck link, if any.
     pub link: Option<Link>,
 }
 
@@ -64,7 +64,7 @@ impl Faults {
     }
 }
 
-/// What was written to the network, as the original's sniffer counts it.
+/// Captured traffic, as the course's sniffer counts it.
 #[derive(Clone, Debug, Default)]
 pub struct Sniffed {
     /// Data messages that were sent and not dropped.
@@ -80,7 +80,7 @@ pub struct Node {
     pub endpoint: Endpoint,
     /// Its socket's address.
     pub address: SocketAddr,
-    /// Whether it runs; one that doesn't is as good as no program at all.
+    /// Whether it is running. A stopped node neither sends nor receives.
     pub up: bool,
     /// Connections that have something to tell the reader.
     reader: VecDeque<Handle>,
@@ -103,10 +103,10 @@ struct Packet {
 type Middlebox = Box<dyn FnMut(&mut Message) -> bool>;
 type Observer = Box<dyn FnMut(Instant, Observed<'_>)>;
 
-/// What an observer is told.
+/// An event reported to an observer.
 #[derive(Debug)]
 pub enum Observed<'a> {
-    /// A node writes a message, whatever becomes of it.
+    /// A node sends a message, which may still be dropped.
     Written(usize, &'a Message),
     /// A node receives a message from another.
     Arrived(usize, usize, &'a Message),
@@ -129,7 +129,7 @@ pub struct Net {
     pub sniffed: Option<Sniffed>,
     /// The source of all randomness.
     pub prng: Prng,
-    /// Of all that was written, and when.
+    /// A fingerprint of all sent datagrams and their times.
     pub print: Fingerprint,
     /// Records nothing unless it is switched on.
     pub(crate) replay: Replay,
@@ -300,18 +300,18 @@ impl Net {
         }
     }
 
-    /// Asks to be run again at a moment.
+    /// Schedules a wake-up.
     pub fn wish(&mut self, at: Instant) {
         self.wires.wish(at);
     }
 
-    /// Lets time pass until the test is satisfied or the deadline is reached; whether it
-    /// was satisfied. The test runs after everything that happens.
+    /// Advances time until the condition holds or the deadline is reached; returns whether it held.
+    /// The condition is checked after every event.
     pub fn run(&mut self, deadline: Instant, satisfied: impl FnMut(&mut Self) -> bool) -> bool {
         wires::run(self, deadline, satisfied)
     }
 
-    /// Lets time pass.
+    /// Advances time.
     pub fn pass(&mut self, duration: Duration) {
         let deadline = self.now.after(duration);
         self.run(deadline, |_| false);
@@ -340,7 +340,7 @@ impl Net {
         self.flush(packet.to);
     }
 
-    /// Carries away what a node wants to send, and notes its events.
+    /// Transmits a node's pending datagrams, and records its events.
     pub fn flush(&mut self, node: usize) {
         let mut buffer = Vec::new();
         loop {
@@ -473,7 +473,7 @@ impl Net {
         self.faults.client_drop = if muted { 100 } else { 0 };
     }
 
-    /// Drops everything, or nothing.
+    /// Partitions or heals the network.
     pub fn cut(&mut self, cut: bool) {
         self.mute_server(cut);
         self.mute_clients(cut);

@@ -24,7 +24,7 @@ pub enum Direction {
     FromServer,
 }
 
-/// Datagrams in flight, and moments at which a test wants to be run again.
+/// Datagrams in flight, and scheduled wake-ups.
 #[derive(Debug)]
 pub struct Wires<P> {
     in_flight: BTreeMap<(Instant, u64), P>,
@@ -52,8 +52,7 @@ impl<P> Wires<P> {
         }
     }
 
-    /// Lets a datagram arrive at a moment; of two that arrive together, the one that was
-    /// sent first does so first.
+    /// Schedules a datagram's arrival. Ties are delivered in sending order.
     pub fn send(&mut self, arrives_at: Instant, datagram: P) {
         self.datagrams += 1;
         self.in_flight
@@ -89,18 +88,18 @@ impl<P> Wires<P> {
         Some(free_at.since(now))
     }
 
-    /// Asks to be run again at a moment.
+    /// Schedules a wake-up.
     pub fn wish(&mut self, at: Instant) {
         self.wishes.insert(at);
     }
 
-    /// Forgets the wishes that are fulfilled.
+    /// Removes the wake-ups that are due.
     pub fn fulfil(&mut self, now: Instant) {
         let later = Instant::from_nanos(now.as_nanos() + 1);
         self.wishes = self.wishes.split_off(&later);
     }
 
-    /// When a datagram arrives or a wish is due.
+    /// The time of the next arrival or wake-up.
     #[must_use]
     pub fn next_at(&self) -> Option<Instant> {
         let arrival = self.in_flight.keys().next().map(|&(at, _)| at);
@@ -115,18 +114,18 @@ impl<P> Wires<P> {
     }
 }
 
-/// A network whose time jumps.
+/// A network in virtual time.
 pub trait World {
     /// The virtual time.
     fn now(&mut self) -> &mut Instant;
     /// When something happens next.
     fn next_at(&self) -> Option<Instant>;
-    /// Lets happen what happens at that moment.
+    /// Processes the events at that time.
     fn advance(&mut self, at: Instant);
 }
 
-/// Lets time pass until a test is satisfied or the deadline is reached; whether it was
-/// satisfied. The test is asked after everything that happens.
+/// Advances time until the condition holds or the deadline is reached; returns whether it held. The
+/// condition is checked after every event.
 pub fn run<W: World>(
     world: &mut W,
     deadline: Instant,

@@ -41,13 +41,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects, and waits for the server's answer: at most about `epoch_limit` epochs. With
-    /// [`Config::alternatives`] the first address that answers is taken.
+    /// Connects, waiting at most about `epoch_limit` epochs for the server. With
+    /// [`Config::alternatives`], the first address that answers is used.
     ///
     /// # Errors
     ///
-    /// [`ConnectError::NoAnswer`] when no server answered; others when there is no socket to
-    /// ask from.
+    /// [`ConnectError::NoAnswer`] if no server answered; other variants if no socket could be
+    /// created.
     pub async fn connect(remote: SocketAddr, config: Config) -> Result<Self, ConnectError> {
         if config.alternatives.is_empty() {
             return Self::connect_to(remote, config).await;
@@ -171,17 +171,16 @@ impl Client {
         self.shared.lock().local
     }
 
-    /// Moves the connection to a new socket, and the server with it: for a program that
-    /// hears of another network before its packets fail. Messages are neither lost nor
-    /// repeated by it. Returns when the new socket is there; the server follows within
-    /// about a round trip.
+    /// Migrates the connection to a new socket, for a program that learns of a network change
+    /// before its packets fail. No message is lost or duplicated. Returns once the new socket is
+    /// bound; the server switches within about a round trip.
     ///
-    /// A server follows a client of version 2 also without this call: when the system
-    /// sends from another address, or a router on the way gives the client another one.
+    /// A server also follows a version 2 client without this call, after a change of source address
+    /// or a NAT rebinding.
     ///
     /// # Errors
     ///
-    /// [`RebindError`], and the connection is where it was.
+    /// [`RebindError`]; the connection keeps its old socket.
     pub async fn rebind(&self) -> Result<(), RebindError> {
         let local = unspecified(self.remote);
         let socket = Socket::bind(local, self.options)
@@ -218,12 +217,12 @@ impl Client {
         }
     }
 
-    /// The next message; waits for it.
+    /// Waits for the next message.
     ///
     /// # Errors
     ///
-    /// [`ReadError`] when there never will be one: at once after `close`, and after a loss
-    /// when everything that arrived was read.
+    /// [`ReadError`] if no more can arrive: immediately after `close`, and after a lost connection
+    /// once all received messages are read.
     pub async fn read(&self) -> Result<Bytes, ReadError> {
         loop {
             let news = self.shared.news.notified();
@@ -234,7 +233,7 @@ impl Client {
         }
     }
 
-    /// The next message, if it is there.
+    /// The next message, if one has arrived.
     ///
     /// # Errors
     ///
@@ -275,12 +274,12 @@ impl Client {
         self.shared.write(self.handle, self.id, payload).await
     }
 
-    /// Closes the connection: nothing can be read or written any more. Returns when
-    /// everything that was written is acknowledged.
+    /// Closes the connection for reads and writes, and waits until all written messages are
+    /// acknowledged.
     ///
     /// # Errors
     ///
-    /// [`CloseError::Lost`] when the server was lost before.
+    /// [`CloseError::Lost`] if the server was lost first.
     pub async fn close(&self) -> Result<(), CloseError> {
         {
             let mut state = self.shared.lock();
@@ -297,7 +296,7 @@ impl Client {
         }
     }
 
-    /// What happened so far; `None` when the connection is over.
+    /// The connection's statistics; `None` once it has ended.
     #[must_use]
     pub fn stats(&self) -> Option<Stats> {
         self.shared.lock().stats(self.handle)

@@ -4,18 +4,18 @@ use std::net::SocketAddr;
 
 use lsp_core::{ConfigError, Protocol, ValidConfig};
 
-/// How an endpoint behaves.
+/// An endpoint's configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Config {
-    /// The protocol's parameters and the bounds of its queues. Default
-    /// [`lsp_core::Config::adaptive`], which an end of the original takes for a fast one
-    /// of its own kind; [`Config::original`] keeps the specification's timing.
+    /// The protocol's parameters and queue limits. Default [`lsp_core::Config::adaptive`], which
+    /// interoperates with the course's implementation; [`Config::original`] keeps the
+    /// specification's timing.
     pub core: lsp_core::Config,
     /// The kernel's receive and send buffers. Default 4 MiB each; the kernel may grant
     /// less (`net.core.rmem_max`), which costs datagrams when many arrive at once.
     pub socket_buffer_bytes: usize,
-    /// Where else a client looks for its server: the other addresses of a name that has several.
-    /// `localhost` often means `::1` first, and the server listens on `127.0.0.1` only.
+    /// Further server addresses for a client to try, when a name resolves to several. `localhost`
+    /// often means `::1` first, while the server listens on `127.0.0.1` only.
     pub alternatives: Vec<SocketAddr>,
 }
 
@@ -38,8 +38,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The original's parameters to the letter: a window of one message, epochs of two
-    /// seconds, retransmissions on epochs.
+    /// The course's exact parameters: a window of one message, epochs of two seconds,
+    /// retransmissions on epochs.
     #[must_use]
     pub fn original() -> Self {
         Self {

@@ -9,30 +9,30 @@ use thiserror::Error;
 
 use crate::ConnId;
 
-/// Why a server can't be had.
+/// An error from binding an endpoint.
 #[derive(Debug, Error)]
 pub enum BindError {
-    /// A parameter makes no sense.
+    /// The configuration is invalid.
     #[error("configuration is not valid")]
     Config(#[from] ConfigError),
-    /// The socket couldn't be made.
+    /// The socket could not be created or bound.
     #[error("cannot bind a UDP socket to {local}")]
     Socket {
         /// The address asked for.
         local: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// The system gave no randomness.
+    /// The operating system's random source failed.
     #[error("cannot read the system's random numbers")]
     Randomness(#[source] io::Error),
 }
 
-/// Why a client has no connection.
+/// An error from connecting to a server.
 #[derive(Debug, Error)]
 pub enum ConnectError {
-    /// There is no socket to connect from.
+    /// The local socket could not be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
     /// No server answered within the epoch limit.
@@ -41,7 +41,7 @@ pub enum ConnectError {
         /// The server's address.
         remote: SocketAddr,
     },
-    /// The core refused.
+    /// The protocol core refused the connection.
     #[error("cannot connect")]
     Refused(#[from] lsp_core::ConnectError),
     /// The socket failed.
@@ -49,17 +49,16 @@ pub enum ConnectError {
     Socket(#[source] Arc<io::Error>),
 }
 
-/// Why a client can't move to another socket.
+/// An error from migrating a client to a new socket.
 #[derive(Debug, Error)]
 pub enum RebindError {
     /// The connection is closed or lost.
     #[error("connection is over")]
     Over,
-    /// The connection speaks version 1, in which an address is what a server knows a
-    /// client by.
+    /// The connection uses version 1, which identifies a client by its address.
     #[error("a connection of version 1 cannot move")]
     Unable,
-    /// Another call asked for another socket meanwhile.
+    /// A concurrent rebind superseded this one.
     #[error("another call moved the connection")]
     Overtaken,
     /// The socket couldn't be made.
@@ -73,21 +72,20 @@ pub enum RebindError {
     },
 }
 
-/// Why there is nothing more to read on a client.
+/// An error from a client's read.
 #[derive(Clone, Debug, Error)]
 pub enum ReadError {
     /// This end closed the connection.
     #[error("connection is closed")]
     Closed,
-    /// The other end closed it, and everything that it sent was read. Only version 2 tells;
-    /// in version 1 an end that closes falls silent.
+    /// The peer closed the connection, and all its messages were read. Version 2 only: in version 1
+    /// a closing peer just stops sending.
     #[error("connection was closed by the other end")]
     ClosedByPeer,
-    /// The other end is gone, and everything that it sent was read.
+    /// The peer was lost, and all its messages were read.
     #[error("connection was lost")]
     Lost,
-    /// The other end is there, but acknowledges nothing: an old one, whose dialect of the protocol
-    /// differs in more than this end knows.
+    /// The peer is alive but acknowledges nothing: it speaks an unsupported older dialect.
     #[error("the other end acknowledges nothing: it speaks another dialect of the protocol")]
     Misunderstood,
     /// The socket failed.
@@ -101,16 +99,16 @@ pub enum ConnError {
     /// The server closed it.
     #[error("connection is closed")]
     Closed,
-    /// The client closed it, and everything that it sent was read. Only version 2 tells;
-    /// in version 1 an end that closes falls silent.
+    /// The client closed the connection, and all its messages were read. Version 2 only: in version
+    /// 1 a closing peer just stops sending.
     #[error("connection was closed by the other end")]
     ClosedByPeer,
-    /// The client is gone, and everything that it sent was read.
+    /// The client was lost, and all its messages were read.
     #[error("connection was lost")]
     Lost,
 }
 
-/// Why a server reads nothing more.
+/// An error from a server's read.
 #[derive(Clone, Debug, Error)]
 pub enum ServerClosed {
     /// It was closed.
@@ -121,13 +119,13 @@ pub enum ServerClosed {
     Socket(#[source] Arc<io::Error>),
 }
 
-/// Why a message wasn't taken.
+/// An error from queueing a message.
 #[derive(Clone, Debug, Error)]
 pub enum WriteError {
     /// This end closed the connection.
     #[error("connection is closed")]
     Closed,
-    /// The other end is gone.
+    /// The peer was lost.
     #[error("connection was lost")]
     Lost,
     /// A server has no such connection, or no longer.
@@ -136,12 +134,12 @@ pub enum WriteError {
         /// The id.
         id: ConnId,
     },
-    /// Longer than a message may be.
+    /// The message exceeds the size limit.
     #[error("message of {bytes} bytes exceeds {bytes_max}")]
     TooLong {
         /// The message's length.
         bytes: usize,
-        /// The most that the configuration admits.
+        /// The configured limit.
         bytes_max: usize,
     },
     /// The socket failed.
@@ -149,13 +147,13 @@ pub enum WriteError {
     Socket(#[source] Arc<io::Error>),
 }
 
-/// Why closing can't promise that everything arrived.
+/// An error from closing: delivery of all written messages is not guaranteed.
 #[derive(Clone, Debug, Error)]
 pub enum CloseError {
-    /// So many peers were lost before they had acknowledged everything.
+    /// Peers were lost before they had acknowledged every message.
     #[error("{connections} connections were lost before everything was acknowledged")]
     Lost {
-        /// How many.
+        /// The number of lost connections.
         connections: usize,
     },
     /// A server has no such connection, or no longer.

@@ -12,7 +12,7 @@ use crate::error::{BindError, CloseError, ConnError, ServerClosed, WriteError};
 use crate::shared::{Found, Shared, Stats, random_seed};
 use crate::socket::Socket;
 
-/// What a server reads: of which connection, and a message or how the connection ended.
+/// A connection's id, with its next message or the reason that it ended.
 pub type Incoming = (ConnId, Result<Bytes, ConnError>);
 
 /// A server, to which clients connect.
@@ -26,13 +26,14 @@ pub struct Server {
 }
 
 impl Server {
-    /// Binds a socket and takes connections from now on.
+    /// Binds a socket and starts accepting connections.
     ///
-    /// A server on `0.0.0.0` or `::` replies to each client from the address that it called.
+    /// A server on `0.0.0.0` or `::` replies to each client from the address that the client sent
+    /// to.
     ///
     /// # Errors
     ///
-    /// [`BindError`] when the configuration isn't valid or the address can't be had.
+    /// [`BindError`] if the configuration is invalid or the address cannot be bound.
     #[expect(
         clippy::unused_async,
         reason = "it starts a task, and so must run within a runtime"
@@ -61,15 +62,14 @@ impl Server {
         self.shared.lock().endpoint.public_key()
     }
 
-    /// The next message of any connection, or how one ended; waits for it.
+    /// Waits for the next message of any connection, or for the end of one.
     ///
-    /// Connections that have messages take turns, one message each. A connection that was
-    /// lost, or that [`close_conn`](Self::close_conn) closed, is reported once, after its
-    /// last message; nothing comes of it afterwards.
+    /// Connections are served round-robin, one message each. A connection that was lost, or that
+    /// [`close_conn`](Self::close_conn) closed, is reported once, after its last message.
     ///
     /// # Errors
     ///
-    /// [`ServerClosed`] when there never will be one.
+    /// [`ServerClosed`] if no more can arrive.
     pub async fn read(&self) -> Result<Incoming, ServerClosed> {
         loop {
             let news = self.shared.news.notified();
@@ -80,11 +80,11 @@ impl Server {
         }
     }
 
-    /// As [`read`](Self::read), if there is something.
+    /// As [`read`](Self::read), without waiting.
     ///
     /// # Errors
     ///
-    /// [`ServerClosed`] when there never will be anything.
+    /// [`ServerClosed`] if no more can arrive.
     pub fn try_read(&self) -> Result<Option<Incoming>, ServerClosed> {
         let mut state = self.shared.lock();
         if state.closing {
@@ -114,8 +114,8 @@ impl Server {
         self.shared.write(handle, id, payload).await
     }
 
-    /// Closes one connection: nothing of it is read or written any more. What was written
-    /// before is still delivered, in the background.
+    /// Closes one connection for reads and writes. Messages already written are still delivered, in
+    /// the background.
     ///
     /// # Errors
     ///
@@ -145,13 +145,13 @@ impl Server {
         }
     }
 
-    /// What arrived and what was dropped on the socket.
+    /// The socket's counts of received and dropped datagrams.
     #[must_use]
     pub fn endpoint_stats(&self) -> EndpointStats {
         self.shared.lock().endpoint.stats()
     }
 
-    /// What happened on one connection; `None` when there is none, or no longer.
+    /// A connection's statistics; `None` if it does not exist.
     #[must_use]
     pub fn stats(&self, id: ConnId) -> Option<Stats> {
         let state = self.shared.lock();

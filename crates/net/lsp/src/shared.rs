@@ -21,18 +21,18 @@ use tokio::sync::futures::OwnedNotified;
 use crate::error::{BindError, ConnError, WriteError};
 use crate::socket::Socket;
 
-/// A view of one connection for people and metrics.
+/// A connection's statistics.
 #[derive(Clone, Copy, Debug)]
 pub struct Stats {
-    /// Which version it speaks; `None` while that isn't certain.
+    /// The protocol version; `None` until it is negotiated.
     pub version: Option<Version>,
-    /// What arrived and what was dropped on the socket.
+    /// The socket's counts of received and dropped datagrams.
     pub endpoint: EndpointStats,
-    /// What was sent and received on the connection.
+    /// The connection's counts of sent and received messages.
     pub connection: lsp_core::Stats,
     /// Messages that were written and not acknowledged yet.
     pub pending: usize,
-    /// What is known of the path; `None` unless recovery is adaptive.
+    /// Round-trip and bandwidth estimates; `None` unless recovery is adaptive.
     pub path: Option<Path>,
 }
 

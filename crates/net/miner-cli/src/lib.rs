@@ -51,7 +51,7 @@ pub struct MinerArgs {
 }
 
 impl MinerArgs {
-    /// Makes the checks of a start of `server` or `worker`, without starting.
+    /// Runs the start-up checks of `server` or `worker`, without starting.
     ///
     /// # Errors
     ///

@@ -7,56 +7,55 @@ use thiserror::Error;
 #[cfg(feature = "planted")]
 use crate::planted::PlantedBug;
 
-/// What can be chosen about a pool.
+/// A pool's configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// How long a worker should work on a range. Longer wastes less on messages; shorter
-    /// lets a small job start sooner, because what a worker has is not taken back. Together
-    /// with the ranges that wait it should be well above a round trip.
+    /// The target duration of one range. Longer ranges save messages; shorter ones let a small job
+    /// start sooner, because a running range is not preempted. Together with the queued ranges it
+    /// should be well above a round trip.
     pub range_span: Duration,
-    /// No range is made smaller than this much work, however little is left of a job.
+    /// The minimum duration of a range, however little is left of a job.
     pub range_span_min: Duration,
-    /// Nonces of the first range for a worker that did not say how fast it is.
+    /// The size of the first range for a worker that reported no speed.
     pub first_range_nonces: u64,
-    /// How much less work a job must have for each second that it came later, to be served
-    /// first. Zero is pure shortest-remaining-work-first, which can starve a large job; one
-    /// is nearly first come, first served. A job of a minute's work that waits for
-    /// 60 s / `ageing` is served before everything that arrives from then on.
+    /// The ageing factor: the seconds of work by which a job must be smaller, per second that it
+    /// arrived later, to be served first. Zero is pure shortest-remaining-work-first, which can
+    /// starve a large job; one is nearly first come, first served. A one-minute job that has waited
+    /// for 60 s / `ageing` precedes all later arrivals.
     pub ageing: f64,
-    /// A range is handed to a second worker, if one is idle, when it takes this many times
-    /// as long as expected.
+    /// A range is hedged on an idle worker once it has taken this many times as long as expected.
     pub hedge_after: f64,
-    /// And never before this much time is lost.
+    /// The minimum delay before a range is hedged.
     pub hedge_span_min: Duration,
-    /// One result in this many is checked with the server's own kernel, besides those
-    /// of a worker that is not proven yet. Zero checks none but those; one checks all.
+    /// The server spot-checks one result in this many, besides those of unproven workers. Zero
+    /// checks only those; one checks all.
     pub check_one_in: u32,
-    /// A worker is proven by a result that passed its check and was of at least this many
-    /// nonces: what it says of a single nonce is right even if it never looks at a second.
+    /// A worker is proven once a result of at least this many nonces passes its check. A smaller
+    /// range proves little: a worker that hashes only one nonce would pass.
     pub proof_nonces: u64,
-    /// A range of up to this many nonces is checked as a whole: a sample of it would say
-    /// little, and 65,536 are a millisecond.
+    /// Ranges of up to this many nonces are checked in full: a sample would prove little, and
+    /// 65,536 take a millisecond.
     pub check_whole_nonces: u64,
     /// Nonces that a check hashes at most.
     pub check_nonces_max: u64,
-    /// How long a job with a key is kept after its client went, or after it was done.
+    /// How long a job with a key is kept after it finished or its client disconnected.
     pub retention: Duration,
-    /// How often the progress of a job is saved, at most.
+    /// The minimum interval between saves of a job's progress.
     pub save_interval: Duration,
-    /// How often a client that asked is told of its job's progress.
+    /// The interval between progress reports to a client.
     pub progress_interval: Duration,
-    /// Jobs that are held at most, finished ones that wait for their clients included.
+    /// The limit on jobs, including finished ones that await their clients.
     pub jobs_max: usize,
-    /// Unfinished jobs of one client.
+    /// The limit on unfinished jobs per client.
     pub client_jobs_max: usize,
-    /// Workers.
+    /// The limit on workers.
     pub workers_max: usize,
-    /// A bug to show.
+    /// A planted bug, for testing the checkers.
     #[cfg(feature = "planted")]
     pub planted: Option<PlantedBug>,
 }
 
-/// A configuration that makes no sense.
+/// An invalid configuration.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("{0}")]
 pub struct ConfigError(&'static str);
@@ -87,7 +86,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Turns down what makes no sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///

@@ -13,7 +13,7 @@ use crate::{
     RequestExtension, Submission, Takes, WorkerId,
 };
 
-/// Good input of [`codec`].
+/// Seed inputs for [`codec`].
 #[must_use]
 pub fn codec_samples() -> Vec<Vec<u8>> {
     let best = Best { hash: 1, nonce: 2 };
@@ -73,7 +73,7 @@ const HEADER: &str = "010000006fe28c0ab6f1b372c1a6a246ae63f74f931e8365e15a089c68
                       982051fd1e4ba744bbbe680e1fee14677ba1a3c3540bf7b1cdb606e857233e0e\
                       61bc6649ffff001d00000000";
 
-/// Whatever reads as a message or a record writes as one that reads the same.
+/// Checks that every decodable message and record survives an encoding round trip.
 ///
 /// # Panics
 ///
@@ -91,8 +91,7 @@ pub fn codec(bytes: &[u8]) {
     }
 }
 
-/// Headers and targets are read from any bytes; what is read is what is written, and all ways of
-/// hashing agree.
+/// Checks that headers and targets survive an encoding round trip, and that all kernels agree.
 ///
 /// # Panics
 ///
@@ -136,7 +135,7 @@ pub fn header(bytes: &[u8]) {
     }
 }
 
-/// Good input of [`header`].
+/// Seed inputs for [`header`].
 #[must_use]
 pub fn header_samples() -> Vec<Vec<u8>> {
     let header: Header = HEADER.parse().expect("a header");
@@ -149,7 +148,7 @@ pub fn header_samples() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Good input of [`stratum()`]: a handshake and shares, around a timeout and a new block.
+/// Seed inputs for [`stratum()`]: a handshake and shares, around a timeout and a new block.
 #[must_use]
 pub fn stratum_samples() -> Vec<Vec<u8>> {
     let mut text = r#"{"id":0,"method":"mining.configure","params":[["version-rolling"],{}]}
@@ -226,7 +225,7 @@ pub fn stratum(bytes: &[u8]) {
     }
 }
 
-/// Good input of [`pool`]: a worker, a client, a job and answers.
+/// Seed inputs for [`pool`]: a worker, a client, a job and answers.
 #[must_use]
 pub fn pool_samples() -> Vec<Vec<u8>> {
     let job = [[0, 200, 50], [3, 130, 4], [4, 0, 4], [6, 0, 4]];
@@ -234,8 +233,7 @@ pub fn pool_samples() -> Vec<Vec<u8>> {
     vec![job.concat(), header.concat()]
 }
 
-/// A pool takes any sequence of inputs, from honest and dishonest ends, and keeps its
-/// promises to itself.
+/// Checks a pool's invariants under any sequence of inputs from honest and dishonest peers.
 ///
 /// # Panics
 ///

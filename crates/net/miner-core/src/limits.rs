@@ -9,18 +9,17 @@ pub const WIRE_BYTES_MAX: usize = 8 * 1_024;
 /// Bytes of a job's key.
 pub const KEY_BYTES_MAX: usize = 64;
 
-/// The pieces of a range whose minima a worker of ours reports.
+/// The number of subranges whose minima a Kontiki worker reports.
 pub const PIECES: usize = 16;
 
 /// Ranges that one worker holds at most, whatever their size.
 pub const OUTSTANDING_MAX: usize = 32;
 
-/// Samples that wait for the server's own kernel at most. The first results of workers are
-/// checked however many there are.
+/// The limit on queued spot checks. Workers' first results are checked regardless.
 pub const CHECKS_MAX: usize = 16;
 
-/// The fastest that a worker may say it is: above every machine of today, and such that
-/// the sums of many stay numbers.
+/// The highest speed that a worker may claim: above any real machine's, and low enough that sums
+/// stay finite.
 pub const SPEED_MAX: f64 = 1e15;
 
 /// Bytes of a job's record in the store.

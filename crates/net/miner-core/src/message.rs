@@ -33,66 +33,66 @@ pub enum Message {
     Join {
         /// Nonces per second as the worker measured it; `None` from an original worker.
         speed: Option<f64>,
-        /// What it can be asked for.
+        /// The problems that it supports.
         takes: Takes,
     },
     /// Client to server, or server to worker: search this range.
     Request {
-        /// What is hashed with the nonces.
+        /// The data to hash.
         data: String,
         /// The first nonce.
         lower: u64,
         /// The last nonce, included.
         upper: u64,
-        /// What our own ends add.
+        /// Kontiki's protocol extension.
         extension: RequestExtension,
     },
     /// Worker to server, or server to client: the smallest hash and its nonce.
     Result {
-        /// What was found.
+        /// The smallest hash and its nonce.
         best: Best,
-        /// Which range it is of, and the smallest hashes of its pieces; from our workers.
+        /// The range's id and the smallest hashes of its subranges; from Kontiki workers only.
         range: Option<(u64, Vec<u64>)>,
     },
-    /// Server to a client of ours: how many of how many nonces are done.
+    /// Server to a Kontiki client: a progress report.
     Progress {
-        /// Done.
+        /// Nonces that are done.
         done: u64,
-        /// Of so many.
+        /// Nonces in total.
         total: u64,
     },
-    /// Server to a worker of ours: this range is no longer needed.
+    /// Server to a Kontiki worker: this range is no longer needed.
     Cancel {
-        /// Which.
+        /// The range's id.
         range: u64,
     },
-    /// Server to a client or a worker of ours: go away, for this reason. The connection ends.
+    /// Server to a Kontiki client or worker: a refusal, after which the connection ends.
     Refused {
-        /// The reason, for people.
+        /// A human-readable reason.
         why: String,
     },
 }
 
-/// What a request carries between our own ends.
+/// The fields that Kontiki adds to a request.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub enum RequestExtension {
-    /// Nothing: one end is an original.
+    /// No extension: one end is the course's implementation.
     #[default]
     None,
     /// From a client.
     Client {
-        /// The name under which the job survives a lost connection.
+        /// The key under which the job survives a lost connection.
         key: Option<String>,
-        /// Whether it wants to be told of progress.
+        /// Whether the client wants progress reports.
         progress: Progress,
-        /// What the data is.
+        /// The kind of data.
         problem: Problem,
     },
     /// To a worker.
     Worker {
         /// The range's id.
         range: u64,
-        /// What the data is.
+        /// The kind of data.
         problem: Problem,
     },
 }
@@ -120,7 +120,7 @@ impl RequestExtension {
     }
 }
 
-/// What a worker can be asked for.
+/// The problems that a worker supports.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Takes {
     /// Messages, as in the original course.
@@ -131,17 +131,17 @@ pub enum Takes {
 }
 
 impl Takes {
-    /// Whether it can be asked for this.
+    /// Whether the problem is supported.
     #[must_use]
     pub const fn includes(self, problem: Problem) -> bool {
         matches!((self, problem), (Self::Headers, _) | (_, Problem::Cmu))
     }
 }
 
-/// Whether a client wants to be told of its job's progress.
+/// Whether a client wants progress reports.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Progress {
-    /// It is only told the result.
+    /// Only the result is sent.
     #[default]
     Unwanted,
     /// About twice a second.
@@ -155,7 +155,7 @@ pub enum DecodeError {
     /// Not JSON, or not with these keys.
     #[error("not a message of the miner protocol")]
     Json(#[source] serde_json::Error),
-    /// Something else than an object.
+    /// Not a JSON object.
     #[error("not a JSON object")]
     NotAnObject,
     /// Longer than any message.
@@ -216,11 +216,11 @@ impl Ext {
 }
 
 impl Message {
-    /// Reads a message.
+    /// Decodes a message.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] for everything that is none.
+    /// [`DecodeError`] if the bytes are not a valid message.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > WIRE_BYTES_MAX {
             return Err(DecodeError::TooLong(bytes.len()));
@@ -270,11 +270,11 @@ impl Message {
         }
     }
 
-    /// Writes a message.
+    /// Encodes a message.
     ///
     /// # Panics
     ///
-    /// Never: a message has nothing that JSON has no form for.
+    /// Never: every message is representable in JSON.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(&self.wire()).expect("numbers and text are always JSON")

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A range of nonces, both ends included, so that the last of all nonces can be in one.
-/// Never empty.
+/// A non-empty range of nonces. It is inclusive, so that it can contain `u64::MAX`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(try_from = "(u64, u64)", into = "(u64, u64)")]
 pub struct Nonces {
@@ -13,7 +12,7 @@ pub struct Nonces {
     last: u64,
 }
 
-/// Two ends in the wrong order.
+/// The range's bounds are reversed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("a range that ends before it begins")]
 pub struct Reversed;
@@ -40,7 +39,7 @@ impl Nonces {
         self.last
     }
 
-    /// How many: up to 2 to the power 64.
+    /// The number of nonces: up to 2^64.
     #[must_use]
     pub fn count(self) -> u128 {
         u128::from(self.last - self.first) + 1
@@ -52,17 +51,17 @@ impl Nonces {
         self.first <= nonce && nonce <= self.last
     }
 
-    /// Whether any nonce belongs to both.
+    /// Whether the ranges overlap.
     #[must_use]
     pub const fn meets(self, other: Self) -> bool {
         self.first <= other.last && other.first <= self.last
     }
 
-    /// The part at the front with at most `count` nonces, and at least one, and the rest.
+    /// Splits off the first `count` nonces, but at least one, from the rest.
     ///
     /// # Panics
     ///
-    /// Never: a part is counted like its range.
+    /// Never: the first part is no larger than the range.
     #[must_use]
     pub fn split(self, count: u128) -> (Self, Option<Self>) {
         if count >= self.count() {
@@ -77,12 +76,11 @@ impl Nonces {
         (front, Self::new(last + 1, self.last))
     }
 
-    /// Piece `at` of `pieces` of nearly the same size; `None` if there are fewer nonces
-    /// than pieces and this one is empty.
+    /// Subrange `at` of `pieces` nearly equal ones; `None` if it is empty.
     ///
     /// # Panics
     ///
-    /// When there is no such piece.
+    /// If `at` is out of range.
     #[must_use]
     pub fn piece(self, at: usize, pieces: usize) -> Option<Self> {
         let bound = |at: usize| self.count() * at as u128 / pieces as u128;
@@ -109,7 +107,7 @@ impl From<Nonces> for (u64, u64) {
     }
 }
 
-/// A set of nonces, as few ranges.
+/// A set of nonces, stored as coalesced ranges.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct NonceSet {
     /// By the first nonce. Invariant: neighbours neither overlap nor touch.
@@ -136,11 +134,11 @@ impl NonceSet {
         self.ranges.values().copied()
     }
 
-    /// Puts in a range that has nothing in common with the set.
+    /// Inserts a disjoint range.
     ///
     /// # Panics
     ///
-    /// When it overlaps what is there: nonces are never owned twice.
+    /// If it overlaps the set: nonces are never owned twice.
     pub fn insert(&mut self, nonces: Nonces) {
         self.count += nonces.count();
         let (mut first, mut last) = (nonces.first, nonces.last);
@@ -174,7 +172,7 @@ impl NonceSet {
         Some(front)
     }
 
-    /// Puts in all of another set.
+    /// Inserts all ranges of another set.
     pub fn absorb(&mut self, other: &Self) {
         for range in other.ranges() {
             self.insert(range);

@@ -7,11 +7,11 @@
 #[cfg(feature = "planted")]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum PlantedBug {
-    /// The last nonce of a job is not looked at, as in a loop that ends one too early.
+    /// Off by one: the last nonce of a job is skipped.
     LastNonceSkipped,
-    /// A result for a range that is no longer the worker's is taken for its oldest range.
+    /// A result for a revoked range is credited to the worker's oldest range.
     LateResultCredited,
-    /// What a worker claims is taken without hashing it again.
+    /// A worker's claim is accepted without rehashing it.
     NoRehash,
     /// A worker that was caught keeps the credit for what it did before.
     LiarKeepsCredit,
@@ -21,7 +21,7 @@ pub enum PlantedBug {
     HeadersToAll,
     /// The first result for a header is its answer, whether it meets the target or not.
     UnsolvedAnswered,
-    /// A restart takes what was in flight for done.
+    /// After a restart, ranges that were in flight count as done.
     OutstandingSavedAsDone,
 }
 

@@ -26,12 +26,12 @@ use results::Held;
 use worker::{Range, Worker};
 
 stdx::id! {
-    /// A job, in the life of one server.
+    /// A job's id, unique within one run of the server.
     pub struct JobId("j");
 }
 
 stdx::id! {
-    /// A range in the hands of one worker. Never used again.
+    /// The id of a range assigned to one worker. Never reused.
     pub struct RangeId("r");
 }
 
@@ -50,10 +50,10 @@ stdx::id! {
     pub struct ClientId("c");
 }
 
-/// What a worker says it found.
+/// A worker's unverified result.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Claim {
-    /// Of which range; an original worker doesn't say.
+    /// The range's id; the course's workers send none.
     pub range: Option<RangeId>,
     /// The smallest hash.
     pub best: Best,
@@ -62,64 +62,64 @@ pub struct Claim {
     pub minima: Vec<u64>,
 }
 
-/// Something for the shell to do, in this order.
+/// An action for the shell. Actions must be performed in order.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// Send a range to a worker.
     Assign {
-        /// To whom.
+        /// The worker.
         worker: WorkerId,
-        /// The range's id, which only workers of ours are told.
+        /// The range's id, which is sent only to Kontiki workers.
         range: RangeId,
-        /// Whether it is one of ours.
+        /// Whether the worker supports Kontiki's extension.
         extended: bool,
-        /// What `message` is.
+        /// The kind of `message`.
         problem: Problem,
-        /// What is hashed with the nonces, as the client sent it.
+        /// The data to hash, as the client sent it.
         message: Arc<str>,
         /// The range.
         nonces: Nonces,
     },
-    /// Tell a worker of ours that a range isn't needed any more.
+    /// Cancel a Kontiki worker's range.
     Cancel {
-        /// Whom.
+        /// The worker.
         worker: WorkerId,
         /// Which range.
         range: RangeId,
     },
     /// Close a worker's connection.
     Drop {
-        /// Whose.
+        /// The worker.
         worker: WorkerId,
-        /// Why.
+        /// The reason.
         reason: DropReason,
     },
     /// Send a client the answer.
     Answer {
-        /// To whom.
+        /// The client.
         client: ClientId,
         /// The answer.
         best: Best,
     },
-    /// Tell a client how far its job is.
+    /// Send a client a progress report.
     Progress {
-        /// Whom.
+        /// The client.
         client: ClientId,
         /// Nonces that are done.
         done: u128,
-        /// Of so many.
+        /// Nonces in total.
         total: u128,
     },
     /// Hash a range with the server's own kernel and report to [`Pool::on_checked`].
     Check {
         /// The check's id.
         check: CheckId,
-        /// What is hashed with the nonces.
+        /// The data to hash.
         puzzle: Arc<Puzzle>,
         /// The range.
         nonces: Nonces,
     },
-    /// Keep this record of a job in place of the one with the same key.
+    /// Store a job's record, replacing the one with the same key.
     Save(JobRecord),
     /// Drop the record of a job.
     Forget {
@@ -138,7 +138,7 @@ pub enum DropReason {
     /// The claimed nonce is not in the range.
     #[error("the claimed nonce is outside the range")]
     OutsideRange,
-    /// The minima of the pieces contradict the total.
+    /// The subranges' minima contradict the overall minimum.
     #[error("the pieces contradict the total")]
     Contradiction,
     /// A check found a smaller hash, or another one than claimed.
@@ -154,33 +154,33 @@ pub enum DropReason {
 #[error("too many workers, or this one joined before")]
 pub struct PoolFull;
 
-/// What happened so far.
+/// A pool's counters.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Counters {
     /// Ranges handed out.
     pub assigned: u64,
     /// Results that counted.
     pub accepted: u64,
-    /// Results that came after their range was taken back, or under an unknown id.
+    /// Results that came after their range was revoked, or under an unknown id.
     pub late: u64,
     /// Ranges that were handed to one more worker because they were late.
     pub hedged: u64,
-    /// Ranges that were taken back from waiting, for a smaller job.
+    /// Queued ranges that were revoked in favour of a smaller job.
     pub preempted: u64,
     /// Checks that passed.
     pub checked: u64,
-    /// Workers that were caught.
+    /// Workers caught sending false results.
     pub caught: u64,
     /// Jobs that were answered.
     pub answered: u64,
-    /// Those of them that ended with a nonce that meets the target of a header.
+    /// Answered jobs whose nonce meets a header's target.
     pub solved: u64,
 }
 
-/// A worker, for those who watch.
+/// A worker's status, for monitoring.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct WorkerStatus {
-    /// Which.
+    /// The worker's id.
     pub id: WorkerId,
     /// Nonces per second as measured; `None` before its first result.
     pub speed: Option<f64>,
@@ -215,7 +215,8 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// A pool without jobs and workers. The seed decides what is checked: take a random one.
+    /// A pool without jobs and workers. The seed selects the results to check, and should be
+    /// random.
     #[must_use]
     pub fn new(config: Config, seed: u64) -> Self {
         let mut prng = Prng::from_seed(seed);
@@ -234,11 +235,11 @@ impl Pool {
         }
     }
 
-    /// Takes up a job that was saved. It is worked on, although its client is not there yet.
+    /// Resumes a saved job, without waiting for its client.
     ///
     /// # Errors
     ///
-    /// [`SubmitError::Header`] for a header that is none, which no decoded record has.
+    /// [`SubmitError::Header`] for an invalid header, which no decoded record has.
     pub fn restore(&mut self, now: Instant, record: JobRecord) -> Result<(), SubmitError> {
         let puzzle = puzzle(record.problem, &record.message, record.nonces)?;
         let owner = Owner::Restored {
@@ -278,12 +279,12 @@ impl Pool {
         Ok(())
     }
 
-    /// A worker connected. `speed` is what a worker of ours says it does per second, to start
-    /// from; an original one says nothing, and takes messages only.
+    /// Handles a new worker. `speed` is the initial estimate, in nonces per second, that a Kontiki
+    /// worker reports; the course's workers report none, and support messages only.
     ///
     /// # Errors
     ///
-    /// [`PoolFull`] if there are too many, or if it joined before.
+    /// [`PoolFull`] if there are too many workers, or if this one has already joined.
     pub fn on_worker_joined(
         &mut self,
         now: Instant,
@@ -299,7 +300,7 @@ impl Pool {
         Ok(())
     }
 
-    /// A worker's connection is gone: others get its ranges. What it did before counts.
+    /// Handles a lost worker: its ranges are reassigned, and its earlier results still count.
     pub fn on_worker_lost(&mut self, now: Instant, worker: WorkerId) {
         if self.remove_worker(worker).is_none() {
             return;
@@ -327,7 +328,7 @@ impl Pool {
         Some(found)
     }
 
-    /// A client asks for a job, or for the one that it asked for before under the same key.
+    /// Submits a job, or reattaches the client to the job with the same key.
     ///
     /// # Errors
     ///
@@ -391,8 +392,8 @@ impl Pool {
         Ok(())
     }
 
-    /// A client's connection is gone. Its jobs end, but those with a key wait for it a while,
-    /// without being worked on.
+    /// Handles a lost client. Its jobs are cancelled; those with a key are paused for the retention
+    /// period.
     pub fn on_client_lost(&mut self, now: Instant, client: ClientId) {
         let lost = self
             .jobs
@@ -410,7 +411,7 @@ impl Pool {
         self.schedule(now);
     }
 
-    /// The time has come that [`Self::poll_timeout`] named, or any other.
+    /// Fires the timers that are due. May be called at any time.
     pub fn on_timeout(&mut self, now: Instant) {
         let expired = self
             .jobs
@@ -448,7 +449,7 @@ impl Pool {
         self.actions.pop_front()
     }
 
-    /// What happened so far.
+    /// The pool's counters.
     #[must_use]
     pub const fn counters(&self) -> Counters {
         self.counters
@@ -526,11 +527,11 @@ impl Pool {
         }
     }
 
-    /// Panics if the state contradicts itself. For tests.
+    /// Checks the invariants, for tests.
     ///
     /// # Panics
     ///
-    /// When something doesn't hold; the message says what.
+    /// If one is violated.
     #[doc(hidden)]
     pub fn check_invariants(&self) {
         for (id, job) in &self.jobs {

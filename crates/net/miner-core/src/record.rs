@@ -13,22 +13,22 @@ const VERSION: u32 = 1;
 /// That of a header's record. An older program must not take it for that of a message.
 const VERSION_OF_HEADER: u32 = 2;
 
-/// A job with a key: what is asked, what is left to do, what was found.
+/// The persistent state of a job with a key: the request, the remaining ranges and the best result.
 ///
-/// What is in flight with workers counts as left to do.
+/// Ranges in flight count as remaining.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct JobRecord {
-    /// The client's name for the job.
+    /// The client's key for the job.
     pub key: String,
-    /// What `message` is.
+    /// The kind of `message`.
     pub problem: Problem,
-    /// What is hashed: text, or a header in hexadecimal digits.
+    /// The data to hash: text, or a header in hexadecimal.
     pub message: String,
     /// The whole range.
     pub nonces: Nonces,
-    /// What is left, from the smallest; empty when all is done.
+    /// The remaining ranges in ascending order; empty when the job is done.
     pub todo: Vec<Nonces>,
-    /// The best of what is not left.
+    /// The best result so far.
     pub best: Option<Best>,
 }
 
@@ -42,7 +42,7 @@ pub enum RecordError {
     /// A version that this program does not know.
     #[error("a job's record of version {0}; this program knows {VERSION} and {VERSION_OF_HEADER}")]
     Version(u32),
-    /// It contradicts itself.
+    /// Its fields are inconsistent.
     #[error("the record of a job contradicts itself")]
     Contradiction,
 }
@@ -58,11 +58,11 @@ struct Wire {
 }
 
 impl JobRecord {
-    /// Writes a record: JSON, for people to read.
+    /// Encodes a record as JSON.
     ///
     /// # Panics
     ///
-    /// Never: a record has nothing that JSON has no form for.
+    /// Never: every record is representable in JSON.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let wire = Wire {
@@ -79,11 +79,11 @@ impl JobRecord {
         serde_json::to_vec(&wire).expect("numbers and text are always JSON")
     }
 
-    /// Reads a record.
+    /// Decodes a record.
     ///
     /// # Errors
     ///
-    /// [`RecordError`] for everything that no [`Self::encode`] wrote.
+    /// [`RecordError`] if the bytes are not a valid record.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let wire: Wire = serde_json::from_slice(bytes).map_err(RecordError::Json)?;
         let record = Self {

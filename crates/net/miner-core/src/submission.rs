@@ -7,24 +7,24 @@ use crate::limits::{KEY_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::message::Progress;
 use crate::nonces::Nonces;
 
-/// What a client asks for.
+/// A client's job request.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Submission {
-    /// What `message` is.
+    /// The kind of `message`.
     pub problem: Problem,
-    /// What is hashed with the nonces: text, or a header in hexadecimal digits.
+    /// The data to hash: text, or a header in hexadecimal.
     pub message: String,
     /// The first nonce.
     pub lower: u64,
     /// The last nonce, included.
     pub upper: u64,
-    /// A name under which the job survives the connection and the server.
+    /// A key under which the job survives a lost connection or a server restart.
     pub key: Option<String>,
-    /// Whether the client wants to be told of progress.
+    /// Whether the client wants progress reports.
     pub progress: Progress,
 }
 
-/// Why a job was not taken.
+/// Why a job was refused.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum SubmitError {
@@ -34,7 +34,7 @@ pub enum SubmitError {
     /// The message or the key is too long.
     #[error("the message or the key is too long")]
     TooLong,
-    /// A header that is none, has no target, or a range that its nonces don't reach.
+    /// The header or its target is invalid, or the range exceeds a header's nonces.
     #[error("not a header with a target, or a range beyond its nonces")]
     Header,
     /// Another job has this key.

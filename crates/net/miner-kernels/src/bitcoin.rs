@@ -30,7 +30,7 @@ pub enum ParseHeaderError {
     /// The wrong length.
     #[error("a header has 160 hexadecimal digits, not {0}")]
     Length(usize),
-    /// Something else than a digit.
+    /// A character is not a hexadecimal digit.
     #[error("not a hexadecimal digit at position {0}")]
     Digit(usize),
 }
@@ -44,7 +44,7 @@ pub struct BadTarget(pub u32);
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct BlockHash(pub [u8; 32]);
 
-/// The largest hash that counts, the most significant byte first.
+/// The largest valid hash, big-endian.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Target([u8; 32]);
 
@@ -90,7 +90,7 @@ impl Header {
         Target::from_bits(self.bits())
     }
 
-    /// The double SHA-256, without any kernel: what claims are checked with.
+    /// The double SHA-256 by the reference implementation, which verifies claims.
     #[must_use]
     pub fn hash(&self) -> BlockHash {
         let grind = Grind::new(*self, Target([0xff; 32]));
@@ -114,9 +114,8 @@ impl Header {
         )
     }
 
-    /// The smallest hash over a range of nonces, both ends included, as far as its first 64
-    /// bits tell (see [`BlockHash::top`]), and the smallest nonce that has it. `None` for an
-    /// empty range.
+    /// The smallest hash over a range of nonces, both ends included, compared by its first 64 bits
+    /// (see [`BlockHash::top`]), and the smallest nonce that has it. `None` for an empty range.
     #[must_use]
     pub fn minimum(&self, kernel: Kernel, nonces: RangeInclusive<u32>) -> Option<Best> {
         let (mut first, last) = nonces.into_inner();
@@ -139,8 +138,8 @@ impl Header {
     }
 }
 
-/// The double SHA-256 of any bytes, which is how Bitcoin names transactions and builds Merkle
-/// trees. Without any kernel.
+/// The double SHA-256 of any bytes, by the reference implementation. Bitcoin uses it for
+/// transaction ids and Merkle trees.
 #[must_use]
 pub fn double_sha256(bytes: &[u8]) -> [u8; 32] {
     sha256(&sha256(bytes))

@@ -117,7 +117,7 @@ impl Message {
         }
     }
 
-    /// The hash of one nonce, without any kernel: what claims are checked with.
+    /// The hash of one nonce by the reference implementation, which verifies claims.
     #[must_use]
     pub fn hash(&self, nonce: u64) -> u64 {
         let mut tail = Tail::new(self, nonce.to_string().as_bytes());

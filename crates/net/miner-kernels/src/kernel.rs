@@ -11,11 +11,11 @@ use crate::bitcoin::{Header, Target};
 use crate::cmu::Message;
 use crate::simd::Instructions;
 
-/// A way to hash that this CPU is able to run.
+/// A hashing implementation that this CPU supports.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Kernel(Instructions);
 
-/// What is searched for: the kernels differ in how well they do each.
+/// The kind of search. The fastest kernel may differ between them.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Problem {
     /// The smallest hash of a message and a nonce.
@@ -28,17 +28,17 @@ pub enum Problem {
 /// A kernel's measured speed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Speed {
-    /// Which one.
+    /// The kernel.
     pub kernel: Kernel,
     /// Nonces per second on one core.
     pub per_second: f64,
 }
 
-/// A kernel that can't be had.
+/// An unavailable kernel.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum KernelError {
-    /// The name means nothing.
+    /// The name is unknown.
     #[error("no kernel is called {0:?}: there are portable, avx2, avx512 and sha-ni")]
     Unknown(String),
     /// The CPU lacks the instructions.
@@ -54,7 +54,7 @@ const ALL: [Instructions; 4] = [
 ];
 
 impl Kernel {
-    /// The one that runs everywhere.
+    /// The portable kernel.
     pub const PORTABLE: Self = Self(Instructions::Portable);
 
     /// All that this CPU can run.
@@ -123,7 +123,7 @@ impl Kernel {
         }
     }
 
-    /// What the name of the instructions is on the command line.
+    /// The kernel's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         name(self.0)

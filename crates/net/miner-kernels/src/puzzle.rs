@@ -10,7 +10,7 @@ use crate::bitcoin::{BadTarget, Header, Target};
 use crate::cmu::{Best, Message};
 use crate::kernel::{Kernel, Problem};
 
-/// What nonces are hashed with.
+/// The data to hash with each nonce.
 #[derive(Clone, Debug)]
 pub enum Puzzle {
     /// A message of the CMU problem.
@@ -29,7 +29,7 @@ impl Puzzle {
         Ok(Self::Header(header, header.target()?))
     }
 
-    /// Which problem it is of.
+    /// The kind of search.
     #[must_use]
     pub const fn problem(&self) -> Problem {
         match self {
@@ -38,8 +38,8 @@ impl Puzzle {
         }
     }
 
-    /// The hash of one nonce, without any kernel; of a header the first 64 bits as explorers
-    /// show them. A nonce beyond the last one of the problem has the largest hash.
+    /// The hash of one nonce by the reference implementation; for a header, the first 64 bits as
+    /// block explorers show them. An out-of-range nonce has the largest hash.
     #[must_use]
     pub fn hash(&self, nonce: u64) -> u64 {
         match self {

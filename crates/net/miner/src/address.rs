@@ -18,16 +18,16 @@ const BECH32M: u32 = 0x2bc8_30a3;
 /// Digits of the checksum.
 const CHECK_DIGITS: usize = 6;
 
-/// A text that is no address.
+/// An invalid Bitcoin address.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AddressError {
-    /// It has neither form.
+    /// It is neither Base58Check nor Bech32.
     #[error("not a Bitcoin address")]
     Form,
-    /// The form is right, and the checksum isn't.
+    /// The checksum does not match.
     #[error("the address has a typing error: its checksum is wrong")]
     Checksum,
-    /// It stands for no script.
+    /// It encodes no known kind of script.
     #[error("an address of no known kind")]
     Kind,
 }
@@ -50,7 +50,7 @@ pub fn script(address: &str) -> Result<Vec<u8>, AddressError> {
     hash_script(address)
 }
 
-/// What bytes that were given as an output script look like.
+/// The kind of an output script.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ScriptKind {
     /// P2PK, P2PKH, P2SH or a witness program.

@@ -10,12 +10,12 @@ use miner_kernels::{Header, Kernel, Target};
 /// Nonces that a thread takes at a time.
 const BATCH: u64 = 1 << 20;
 
-/// What a search does as it goes.
+/// A running search's progress counter.
 #[derive(Debug, Default)]
 pub struct Hashed(AtomicU64);
 
 impl Hashed {
-    /// How many nonces were looked at so far.
+    /// The number of nonces hashed so far.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)

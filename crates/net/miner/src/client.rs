@@ -13,82 +13,81 @@ use tracing::info;
 use crate::retry::Retry;
 use crate::{PAYLOAD_BYTES_MAX, request_bytes};
 
-/// What a client asks for, and of whom.
+/// A client's job, and the server to run it on.
 #[derive(Clone, Debug)]
 pub struct Job {
     /// The server.
     pub server: SocketAddr,
-    /// How to talk to it.
+    /// The transport's configuration.
     pub lsp: lsp::Config,
-    /// What `message` is.
+    /// The kind of `message`.
     pub problem: Problem,
-    /// What is hashed with the nonces: text, or a header in hexadecimal digits.
+    /// The data to hash: text, or a header in hexadecimal.
     pub message: String,
     /// The first nonce.
     pub lower: u64,
     /// The last nonce, included.
     pub upper: u64,
-    /// The name under which the job survives a lost connection.
+    /// The key under which the job survives a lost connection.
     pub key: Option<String>,
-    /// Whether to be told of progress.
+    /// Whether to receive progress reports.
     pub progress: Progress,
-    /// How long to try to reach the server again when the connection is lost, if the job has
-    /// a key. From the loss on.
+    /// How long to keep reconnecting after the connection is lost, if the job has a key.
     pub reconnect_for: Duration,
 }
 
 /// How a job ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Outcome {
-    /// With the answer. For a header that is a nonce that meets its target, or if there is
-    /// none in the range the one that comes nearest.
+    /// The result. For a header, a nonce that meets its target or, if the range has none, the nonce
+    /// with the smallest hash.
     Result(Best),
     /// The connection was lost, and did not come back in time if the job has a key.
     Disconnected,
 }
 
-/// Why there is no outcome.
+/// An error from submitting a job.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum AskError {
-    /// There never was a connection: no server answers, the socket can't be made, or the
-    /// configuration makes no sense.
+    /// The first connection failed: no server answered, the socket could not be created, or the
+    /// configuration is invalid.
     #[error("cannot connect")]
     Connect(#[source] ConnectError),
     /// The request is too long.
     #[error("cannot send the request")]
     Request(#[source] lsp::WriteError),
-    /// The message doesn't fit what workers are sent.
+    /// The message is too long to be sent to workers.
     #[error("the message is {0} bytes too long: as JSON, with its nonces, it must fit 1,000 bytes")]
     TooLong(usize),
-    /// The server doesn't take the job.
+    /// The server refused the job.
     #[error("the server refuses the job: {0}")]
     Refused(String),
-    /// The message is no header with a target.
+    /// The message is not a header with a valid target.
     #[error("not a header with a target")]
     Header,
-    /// The server answered another question.
+    /// The server's result does not match the request.
     #[error("the server does not know headers: its answer is not the hash of one")]
     NotAHash,
 }
 
-/// What there is to tell while a job is done.
+/// An event of a running job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum News {
-    /// It is so far.
+    /// A progress report.
     Progress(Done),
-    /// The connection was lost, or there is none yet, and is tried again.
+    /// The connection was lost or is not yet established, and is being retried.
     Lost,
-    /// The server answers again, and knows of the job.
+    /// The client has reconnected, and the server knows the job.
     Back,
 }
 
-/// How far a job is.
+/// A job's progress.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Done {
     /// Nonces that are done.
     pub done: u64,
-    /// Of so many.
+    /// Nonces in total.
     pub total: u64,
 }
 
@@ -105,18 +104,19 @@ impl Job {
     }
 }
 
-/// Has a job done; `on_progress` is called now and then if that is wanted and the server can.
+/// Runs a job on the pool. `on_progress` is called periodically if the job asks for progress and
+/// the server supports it.
 ///
 /// # Errors
 ///
-/// [`AskError`] for what the caller did wrong and for a server that was never there; a lost one is
-/// an [`Outcome`].
+/// [`AskError`] for an invalid job or a server that was never reached; a lost server is an
+/// [`Outcome`].
 pub async fn ask(job: &Job, mut on_progress: impl FnMut(Done)) -> Result<Outcome, AskError> {
     ask_again(job, progress(&mut on_progress), &mut None).await
 }
 
-/// Has a job done as [`ask`] does, unless `stop` completes before: then it says goodbye, so
-/// that the pool goes on with the jobs of others, and there is no outcome.
+/// As [`ask`], unless `stop` completes first. Then it closes the connection, so that the pool turns
+/// to other jobs, and returns no outcome.
 ///
 /// # Errors
 ///
@@ -129,7 +129,7 @@ pub async fn ask_until(
     ask_telling(job, progress(&mut on_progress), stop).await
 }
 
-/// As [`ask_until`], and tells of lost connections, too.
+/// As [`ask_until`], and also reports lost connections.
 ///
 /// # Errors
 ///

@@ -24,37 +24,37 @@ use crate::monitoring::{Pages, SCRAPES_MAX, Scrape, metrics};
 use crate::saver::Saver;
 use crate::{PAYLOAD_BYTES_MAX, request_bytes};
 
-/// How a server runs.
+/// A pool server's configuration.
 #[derive(Debug)]
 pub struct ServerConfig {
-    /// Where it listens.
+    /// The listen address.
     pub listen: SocketAddr,
-    /// How it talks.
+    /// The transport's configuration.
     pub lsp: lsp::Config,
-    /// How it schedules.
+    /// The scheduler's configuration.
     pub pool: miner_core::Config,
-    /// Where jobs with a key survive it; nowhere if there is none.
+    /// The store in which jobs with a key survive a restart; `None` persists nothing.
     pub store: Option<Store>,
-    /// What checks are hashed with; the fastest if there is none.
+    /// The kernel that verifies results; by default the fastest.
     pub kernel: Option<Kernel>,
-    /// Decides what is checked: a random number.
+    /// A random seed, which selects the results to verify.
     pub seed: u64,
 }
 
-/// Why a server doesn't run.
+/// An error from starting or running a server.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ServeError {
-    /// It can't listen.
+    /// The address cannot be bound.
     #[error("cannot listen")]
     Bind(#[from] lsp::BindError),
-    /// The pool's configuration makes no sense.
+    /// The pool's configuration is invalid.
     #[error("configuration of the pool is not valid")]
     Config(#[from] miner_core::ConfigError),
     /// The store can't be read, or closed.
     #[error("the store of the jobs failed")]
     Store(#[from] StoreError),
-    /// The last records of some jobs could not be written; older ones stand in the store.
+    /// The last records of some jobs could not be written; the store has older ones.
     #[error("the last progress of {0} jobs could not be saved: they will be done again in part")]
     NotSaved(usize),
     /// The socket failed.
@@ -83,11 +83,11 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens, and takes up the jobs in the store.
+    /// Binds the socket and resumes the jobs in the store.
     ///
     /// # Errors
     ///
-    /// [`ServeError`] says what is missing.
+    /// [`ServeError`] if the configuration is invalid, or the socket or the store fails.
     pub async fn bind(config: ServerConfig) -> Result<Self, ServeError> {
         let pool_config = config.pool.validate()?;
         let mut pool = Pool::new(pool_config, config.seed);

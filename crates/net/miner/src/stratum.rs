@@ -24,7 +24,7 @@ const MINERS_MAX: usize = 1_000;
 /// A miner that does not read for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How miners are served.
+/// The Stratum server's configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The block to mine. Every change is sent to all miners.
@@ -41,7 +41,7 @@ pub struct Config {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Solved {
-    /// What it was made from.
+    /// The block's template.
     pub template: Arc<Template>,
     /// Its header.
     pub header: Header,

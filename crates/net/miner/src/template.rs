@@ -26,26 +26,26 @@ const RULES: [&str; 1] = ["segwit"];
 /// and the mark of BIP 141.
 const COMMITMENT: [u8; 6] = [0x6a, 0x24, 0xaa, 0x21, 0xa9, 0xed];
 
-/// A template that no block can be made of.
+/// An unusable block template.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TemplateError {
-    /// It isn't what `getblocktemplate` answers.
+    /// It is not a reply to `getblocktemplate`.
     #[error("not an answer of getblocktemplate")]
     Json(#[from] serde_json::Error),
-    /// The node said no.
+    /// The node returned an error.
     #[error("the node answered: {0}")]
     Node(Value),
-    /// A field has no sense.
+    /// A field is invalid.
     #[error("{0} is not {1} in hexadecimal digits")]
     Field(&'static str, &'static str),
-    /// The bits are none.
+    /// The `bits` field is not a valid target.
     #[error(transparent)]
     Target(#[from] BadTarget),
     /// The coinbase's input would be too long.
     #[error("coinbaseaux leaves no room in the coinbase: {0} bytes of {COINBASE_SCRIPT_BYTES_MAX}")]
     CoinbaseScript(usize),
-    /// What would be committed to isn't what the node expects.
+    /// The witness commitment differs from the node's.
     #[error("the transactions are not those of default_witness_commitment")]
     Commitment,
     /// The block would have to follow a rule that this miner doesn't know.
@@ -103,7 +103,7 @@ struct Transaction {
     hash: String,
 }
 
-/// What can be mined: a template, and whom its coinbase pays.
+/// A block template, with the output script that its coinbase pays.
 #[derive(Clone, Debug)]
 pub struct Template {
     /// The header's fields up to the Merkle root, and those behind it without the nonce.
@@ -126,12 +126,12 @@ pub struct Template {
 }
 
 impl Template {
-    /// Reads the answer of `getblocktemplate`: what `bitcoin-cli` prints, or the whole answer
-    /// of JSON-RPC. `pay_to` is the output script (`scriptPubKey`) that gets the reward.
+    /// Parses a reply to `getblocktemplate`: the output of `bitcoin-cli`, or a whole JSON-RPC
+    /// response. `pay_to` is the output script (`scriptPubKey`) that gets the reward.
     ///
     /// # Errors
     ///
-    /// [`TemplateError`] if it isn't one, or one that this miner can't make a block of.
+    /// [`TemplateError`] if the template is malformed or unsupported.
     pub fn parse(json: &[u8], pay_to: &[u8]) -> Result<Self, TemplateError> {
         let mut value: Value = serde_json::from_slice(json)?;
         if let Some(error) = value.get("error").filter(|error| !error.is_null()) {
@@ -208,14 +208,13 @@ impl Template {
         self.target
     }
 
-    /// The place of the block in its chain.
+    /// The block's height.
     #[must_use]
     pub const fn height(&self) -> u32 {
         self.height
     }
 
-    /// What the node wants to be told with the block (BIP 22), if anything: the second argument of
-    /// `submitblock`.
+    /// The second argument of `submitblock` (BIP 22), if the node requires one.
     #[must_use]
     pub fn submission(&self) -> Option<String> {
         let id = self.work_id.as_ref()?;
@@ -389,7 +388,7 @@ pub fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
 }
 
-/// The bytes that hexadecimal digits stand for; `None` if they don't.
+/// Decodes hexadecimal digits; `None` if they are invalid.
 #[must_use]
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
     hex::decode(text).ok()

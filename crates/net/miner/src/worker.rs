@@ -16,20 +16,20 @@ use tracing::{debug, info, warn};
 use crate::retry::Retry;
 use hashers::{Hashers, Work};
 
-/// How a worker runs.
+/// A worker's configuration.
 #[derive(Clone, Debug)]
 pub struct WorkerConfig {
     /// The server.
     pub server: SocketAddr,
-    /// How to talk to it.
+    /// The transport's configuration.
     pub lsp: lsp::Config,
     /// How many threads hash.
     pub threads: NonZeroUsize,
-    /// What they hash with; the fastest if there is none.
+    /// The hashing kernel; by default the fastest.
     pub kernel: Option<Kernel>,
 }
 
-/// Why a worker doesn't work.
+/// An error from running a worker.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum WorkerError {
@@ -42,19 +42,19 @@ pub enum WorkerError {
     /// The server was lost, and did not come back in time.
     #[error("the server is gone")]
     Lost,
-    /// The server doesn't want this worker.
+    /// The server refused this worker.
     #[error("the server refuses this worker: {0}")]
     Refused(String),
 }
 
-/// What there is to tell of a worker.
+/// An event of a running worker.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum News {
-    /// It works for the server, with this kernel.
+    /// The worker joined the pool, and uses this kernel.
     Joined(Kernel),
     /// The server is gone or not yet running, and is being retried.
     Retrying,
-    /// The server is gone, an original, and the work with it.
+    /// The server was lost. It is the course's implementation, whose workers are expected to exit.
     Over,
 }
 
@@ -68,13 +68,13 @@ enum Ended {
 ///
 /// # Errors
 ///
-/// [`WorkerError`] if it never came to work; the loss of the server is its normal end.
+/// [`WorkerError`] if the worker never joined; the loss of the server is its normal end.
 pub async fn run(config: &WorkerConfig) -> Result<(), WorkerError> {
     run_until(config, core::future::pending()).await
 }
 
-/// Works until the server is gone or `stop` completes, and then says goodbye: others get its
-/// ranges at once if both ends speak version 2 of LSP.
+/// Works until the server is gone or `stop` completes, and then closes the connection. With LSP
+/// version 2, its ranges are reassigned immediately.
 ///
 /// # Errors
 ///
@@ -94,7 +94,7 @@ pub async fn run_until(
 ///
 /// # Errors
 ///
-/// [`WorkerError`] if it never came to work, or when it gives the server up.
+/// [`WorkerError`] if the worker never joined, or when reconnecting times out.
 pub async fn stay_until(
     config: &WorkerConfig,
     reconnect_for: Duration,

@@ -20,7 +20,7 @@ impl Connection {
         self.allowance.on_received(bytes);
     }
 
-    /// Takes a message from the peer's address.
+    /// Handles a message from the peer's address.
     pub fn on_message(&mut self, now: Instant, message: Message) {
         if self.phase.is_over() {
             return;

@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::connection::Connection;
 use crate::state::{Phase, Trigger};
 
-/// Why a message wasn't taken.
+/// An error from queueing a message.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum WriteError {
     /// The server hasn't answered yet.
@@ -21,15 +21,15 @@ pub enum WriteError {
     /// The peer was silent for too long.
     #[error("connection was lost")]
     Lost,
-    /// As much is queued as may be.
+    /// The send queue is full.
     #[error("send queue is full")]
     Full,
-    /// Longer than a message may be.
+    /// The message exceeds the size limit.
     #[error("message of {bytes} bytes exceeds {bytes_max}")]
     TooLong {
         /// The message's length.
         bytes: usize,
-        /// The most that the configuration admits.
+        /// The configured limit.
         bytes_max: usize,
     },
     /// There is no such connection.
@@ -37,7 +37,7 @@ pub enum WriteError {
     Unknown,
 }
 
-/// Why nothing can be read, now or ever.
+/// An error from a read: no more messages will arrive.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ReadError {
     /// The application closed the connection.

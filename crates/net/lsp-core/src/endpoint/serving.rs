@@ -14,11 +14,11 @@ use crate::message::SeqNum;
 use crate::state::Phase;
 
 impl Endpoint {
-    /// Asks a server for a connection.
+    /// Opens a connection to a server.
     ///
     /// # Errors
     ///
-    /// [`ConnectError`]: one per remote address, and no more than the configuration admits.
+    /// [`ConnectError`] if one to that address exists, or the connection limit is reached.
     pub fn connect(
         &mut self,
         now: Instant,
@@ -38,10 +38,10 @@ impl Endpoint {
         Ok(handle)
     }
 
-    /// Asks a server that answered with [`Event::Unnumbered`](crate::Event::Unnumbered), in
-    /// version 1 and without a number: see [`Connection::connect_unnumbered`]. From an address
-    /// that the server doesn't know: with the number zero, a heartbeat of an older connection
-    /// would be taken for its answer.
+    /// Connects in version 1, without a sequence number, to a server that caused
+    /// [`Event::Unnumbered`](crate::Event::Unnumbered): see [`Connection::connect_unnumbered`]. Use
+    /// a new local address: otherwise a heartbeat of an older connection, which has the number
+    /// zero, would be mistaken for the reply.
     ///
     /// # Errors
     ///
@@ -91,8 +91,7 @@ impl Endpoint {
     ///
     /// # Errors
     ///
-    /// [`ReadError`] when there never will be one. With [`ReadError::Lost`] the
-    /// connection is gone.
+    /// [`ReadError`] if no more can arrive. With [`ReadError::Lost`] the connection is gone.
     pub fn read(&mut self, handle: Handle) -> Result<Option<Bytes>, ReadError> {
         let entry = self
             .connections
@@ -108,8 +107,8 @@ impl Endpoint {
         outcome
     }
 
-    /// Closes a connection: see [`Connection::close`]. Of one that was lost, what is left
-    /// unread is forgotten.
+    /// Closes a connection: see [`Connection::close`]. A lost connection's unread messages are
+    /// discarded.
     ///
     /// # Errors
     ///
@@ -129,8 +128,8 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Takes no more connections and closes those that there are. The endpoint is done
-    /// when [`is_empty`](Self::is_empty).
+    /// Stops accepting connections and closes all existing ones. The endpoint is done when
+    /// [`is_empty`](Self::is_empty).
     pub fn shut_down(&mut self, now: Instant) {
         self.accepts = false;
         let handles: Vec<Handle> = self.connections.keys().copied().collect();

@@ -104,11 +104,11 @@ impl Endpoint {
         }
     }
 
-    /// Asserts what always holds; tests call it after every input.
+    /// Checks the invariants; tests call it after every input.
     ///
     /// # Panics
     ///
-    /// When something that always holds doesn't: a bug.
+    /// If one is violated, which is a bug.
     pub fn check_invariants(&self) {
         let mut held = 0;
         let mut unproven = 0;

@@ -25,13 +25,13 @@ impl Endpoint {
         })
     }
 
-    /// Where a connection is in its life.
+    /// A connection's lifecycle phase.
     #[must_use]
     pub fn phase(&self, handle: Handle) -> Option<Phase> {
         self.link(handle).map(Link::phase)
     }
 
-    /// Which version a connection speaks; `None` while that isn't certain.
+    /// A connection's protocol version; `None` until it is negotiated.
     #[must_use]
     pub fn version(&self, handle: Handle) -> Option<Version> {
         match self.link(handle)? {
@@ -41,8 +41,7 @@ impl Endpoint {
         }
     }
 
-    /// What happened on a connection so far. In version 2, what is counted as a message
-    /// here is a datagram with data in it.
+    /// A connection's counters. In version 2 they count datagrams with data, not messages.
     #[must_use]
     pub fn connection_stats(&self, handle: Handle) -> Option<Stats> {
         Some(match self.link(handle)? {
@@ -51,7 +50,7 @@ impl Endpoint {
         })
     }
 
-    /// What a connection knows of its path; `None` if it doesn't measure.
+    /// A connection's round-trip and bandwidth estimates; `None` if it does not measure them.
     #[must_use]
     pub fn path(&self, handle: Handle) -> Option<Path> {
         match self.link(handle)? {
@@ -60,8 +59,8 @@ impl Endpoint {
         }
     }
 
-    /// How long a datagram a connection's path is known to carry; `None` in version 1, which
-    /// doesn't ask.
+    /// The largest datagram confirmed by path MTU discovery; `None` in version 1, which does not
+    /// probe.
     #[must_use]
     pub fn datagram_bytes(&self, handle: Handle) -> Option<usize> {
         match self.link(handle)? {
@@ -70,7 +69,7 @@ impl Endpoint {
         }
     }
 
-    /// How often the key of what a connection sends was changed.
+    /// The number of updates of a connection's sending key.
     #[must_use]
     pub fn key_generation(&self, handle: Handle) -> Option<u64> {
         match self.link(handle)? {
@@ -88,7 +87,7 @@ impl Endpoint {
         })
     }
 
-    /// Why a connection is over; `None` while it isn't.
+    /// Why a connection ended; `None` while it is open.
     #[must_use]
     pub fn end_reason(&self, handle: Handle) -> Option<EndReason> {
         match self.link(handle)? {
@@ -105,7 +104,7 @@ impl Endpoint {
         self.binary.public_key()
     }
 
-    /// A connection of version 1, to look at.
+    /// Borrows a version 1 connection for inspection.
     #[must_use]
     pub fn connection(&self, handle: Handle) -> Option<&Connection> {
         match self.link(handle)? {
@@ -120,8 +119,7 @@ impl Endpoint {
         self.connections.get(&handle).map(|entry| entry.remote)
     }
 
-    /// All connections that the application was told of, those that were lost and not read
-    /// out included.
+    /// All connections reported to the application, including lost ones with unread messages.
     pub fn handles(&self) -> impl Iterator<Item = Handle> + '_ {
         let announced = |entry: &(_, &crate::endpoint::Entry)| entry.1.link.is_announced();
         let entries = self.connections.iter();
@@ -140,7 +138,7 @@ impl Endpoint {
         self.held_bytes
     }
 
-    /// What was dropped so far.
+    /// The counts of received and dropped datagrams.
     #[must_use]
     pub const fn stats(&self) -> EndpointStats {
         self.stats

@@ -13,8 +13,8 @@ use crate::v2::noise::Initiator;
 use crate::v2::packet::{self, Offer, Packet, Params, PathId};
 use crate::{Config, Endpoint, Message, Protocol, Seed, SeqNum, wire};
 
-/// Whatever reads as a packet, an offer, promises or frames does so without a panic, and
-/// what can be written again reads the same.
+/// Checks that the decoders of version 2 never panic, and that decoded values survive an encoding
+/// round trip.
 ///
 /// # Panics
 ///
@@ -112,10 +112,10 @@ impl Rogue {
     }
 }
 
-/// A server of version 2 takes any datagrams, and any frames of clients that have the keys,
-/// and keeps its promises to itself.
+/// Checks a version 2 server's invariants under any datagrams, and any frames from authenticated
+/// clients.
 ///
-/// The input is cut into steps of two bytes of what to do and up to 255 bytes of content.
+/// The input is split into steps of a two-byte operation and up to 255 bytes of content.
 ///
 /// # Panics
 ///
@@ -169,7 +169,7 @@ pub fn endpoint_v2(mut bytes: &[u8]) {
     }
 }
 
-/// Good input for [`codec_v2`].
+/// Seed inputs for [`codec_v2`].
 #[must_use]
 pub fn codec_v2_samples() -> Vec<Vec<u8>> {
     let offer = Offer {
@@ -193,7 +193,7 @@ fn frames_sample() -> Vec<u8> {
     frames
 }
 
-/// Good input for [`endpoint_v2`].
+/// Seed inputs for [`endpoint_v2`].
 #[must_use]
 pub fn endpoint_v2_samples() -> Vec<Vec<u8>> {
     let mut stream = Vec::new();

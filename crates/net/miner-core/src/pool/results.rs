@@ -31,11 +31,11 @@ enum Expected {
 }
 
 impl Pool {
-    /// A worker reports the best of a range.
+    /// Handles a worker's result.
     ///
     /// # Panics
     ///
-    /// Never for what a worker sends: only if the pool contradicts itself.
+    /// Only if an invariant is violated, never because of a worker's input.
     pub fn on_result(&mut self, now: Instant, worker: WorkerId, claim: &Claim) {
         let Some(found) = self.workers.get_mut(&worker) else {
             return;
@@ -204,11 +204,11 @@ impl Pool {
         });
     }
 
-    /// The server's own kernel found this.
+    /// Handles the result of a spot check.
     ///
     /// # Panics
     ///
-    /// Only if the pool contradicts itself.
+    /// Only if an invariant is violated.
     pub fn on_checked(&mut self, now: Instant, check: CheckId, found: Best) {
         // A check whose job or worker is gone is no longer known.
         let Some(held) = self.checks.remove(&check) else {
