@@ -9,7 +9,7 @@ use crate::about::About;
 use crate::error::BackupError;
 use crate::reader::Reader;
 
-/// The records of a backup, in pieces.
+/// A backup's records, read in batches.
 #[derive(Debug)]
 pub struct Contents<R> {
     about: About,
@@ -17,11 +17,11 @@ pub struct Contents<R> {
 }
 
 impl<R: Read> Contents<R> {
-    /// Reads the beginning of a backup.
+    /// Reads a backup's header.
     ///
     /// # Errors
     ///
-    /// When it is none, a newer one, or damaged there.
+    /// If it is not a backup, has a newer format, or the header is corrupt.
     pub fn open(source: R) -> Result<Self, BackupError> {
         let reader = Reader::open(source)?;
         let about = reader.about().clone();
@@ -56,12 +56,12 @@ impl<R: Read> Contents<R> {
         self.snapshot.source_mut().file_bytes()
     }
 
-    /// Some more records, for [`kv_core::layout::take_record`]. None means that they were all, and
-    /// that the file is sound to its last byte.
+    /// The next batch of records, for [`kv_core::layout::take_record`]. `None` at the end, once the
+    /// whole file is verified.
     ///
     /// # Errors
     ///
-    /// When it is damaged, and where.
+    /// If the file is corrupt; the error gives the offset.
     #[expect(
         clippy::should_implement_trait,
         reason = "what it lends is gone with the next call"

@@ -14,7 +14,7 @@ use crate::writer::Writer;
 pub struct Copied {
     /// The revision that it shows.
     pub revision: u64,
-    /// Its records, answers and whatever else users don't see among them.
+    /// The number of records, including saved replies and other hidden records.
     pub records: u64,
     /// Bytes of the snapshot.
     pub plain_bytes: u64,
@@ -22,16 +22,16 @@ pub struct Copied {
     pub file_bytes: u64,
 }
 
-/// Why there is no backup.
+/// An error from writing a backup.
 #[derive(Debug, Error)]
 pub enum CopyError {
-    /// It can't be read or written.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The data received is not a snapshot.
     #[error(transparent)]
     Snapshot(EngineError),
-    /// There is something behind it.
+    /// There is trailing data after the snapshot.
     #[error("more than a snapshot was sent")]
     Longer,
 }
@@ -51,7 +51,7 @@ impl From<EngineError> for CopyError {
 ///
 /// # Errors
 ///
-/// When the snapshot isn't whole and sound, or `out` says so.
+/// If the snapshot is incomplete or corrupt, or writing to `out` fails.
 pub fn copy<'a>(
     about: &About,
     pieces: &'a mut (dyn Iterator<Item = io::Result<Bytes>> + 'a),

@@ -7,7 +7,7 @@ use engine::EngineError;
 /// Why a backup can't be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Something else.
+    /// The file is not a backup.
     #[error("this is no backup: it doesn't begin with \"kontiki backup\"")]
     Foreign,
     /// A newer release made it.
@@ -24,12 +24,12 @@ pub enum BackupError {
         /// How long it is.
         at: u64,
     },
-    /// It isn't what was written.
+    /// The file is corrupt.
     #[error("the backup is damaged at byte {at}: {what}")]
     Damaged {
-        /// Where the block begins that is wrong.
+        /// The offset of the corrupt block.
         at: u64,
-        /// What is wrong with it.
+        /// A description of the corruption.
         what: Box<str>,
     },
     /// It could not be read.

@@ -10,7 +10,7 @@ use crate::{About, Contents, Writer};
 ///
 /// # Panics
 ///
-/// When a promise is broken.
+/// If an invariant is violated.
 pub fn backup(bytes: &[u8]) {
     read(bytes);
     // Behind right checksums, where chance never comes.
@@ -37,11 +37,11 @@ fn wrap(snapshot: &[u8]) -> Vec<u8> {
     writer.finish().expect("memory takes all").0
 }
 
-/// Good input.
+/// Seed inputs.
 ///
 /// # Panics
 ///
-/// Never: memory can be read and written.
+/// Never: in-memory I/O cannot fail.
 #[must_use]
 pub fn samples() -> Vec<Vec<u8>> {
     let engine = MemoryEngine::new();

@@ -9,8 +9,8 @@ use crate::format::{
     VERSION_DIGITS_MAX,
 };
 
-/// Reads a backup: the file goes in, the bytes of the snapshot come out. Its end is reported only once
-/// the whole file was found to be sound; errors hold a [`BackupError`].
+/// Decodes a backup file into the bytes of its snapshot. The end is reported only once the whole
+/// file is verified; errors hold a [`BackupError`].
 #[derive(Debug)]
 pub struct Reader<R> {
     source: Counted<R>,
@@ -27,11 +27,11 @@ pub struct Reader<R> {
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads the beginning.
+    /// Reads the header.
     ///
     /// # Errors
     ///
-    /// When it is no backup, or one that this release can't read.
+    /// If it is not a backup, or one that this release cannot read.
     pub fn open(source: R) -> Result<Self, BackupError> {
         let mut source = Counted { source, at: 0 };
         let checksum = read_line(&mut source)?;

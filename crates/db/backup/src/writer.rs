@@ -13,7 +13,7 @@ const BLOCK_BYTES: usize = 256 << 10;
 /// compressed costs next to nothing then.
 const PLAIN_BLOCKS: u32 = 15;
 
-/// Writes a backup: the bytes of a snapshot go in, the file comes out.
+/// Encodes the bytes of a snapshot as a backup file.
 #[derive(Debug)]
 pub struct Writer<W> {
     out: W,
@@ -28,7 +28,7 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins a backup.
+    /// Writes the header.
     ///
     /// # Errors
     ///
@@ -55,7 +55,7 @@ impl<W: Write> Writer<W> {
         self.file_bytes
     }
 
-    /// Ends the backup. Without it there is none.
+    /// Completes the backup, which is invalid until then.
     ///
     /// # Errors
     ///

@@ -80,7 +80,7 @@ struct Sent<R> {
 /// The condition of a [`Client::compare_and_set`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Expected {
-    /// Nothing: the key must not exist.
+    /// The key must not exist.
     Absent,
     /// The version that a read returned.
     Version(u64),
@@ -112,7 +112,7 @@ pub enum Expiry {
 /// One page of a listing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Page {
-    /// Keys and, if asked for, what they hold, in the order of the keys.
+    /// Keys in order, with their values if requested.
     pub entries: Vec<(Bytes, Option<Value>)>,
     /// The start of the next page, if there is one.
     pub next: Option<Bytes>,
@@ -127,7 +127,7 @@ pub struct Listing {
     pub prefix: Bytes,
     /// Begin behind this key.
     pub after: Option<Bytes>,
-    /// Entries of a page; the server has its own limit.
+    /// The maximum number of entries per page; the server has its own limit.
     pub limit: Option<u32>,
     /// Leave the values out.
     pub keys_only: bool,
@@ -149,11 +149,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// Makes a client. Connections are made when they are needed.
+    /// Creates a client, which connects lazily.
     ///
     /// # Errors
     ///
-    /// When there is no address, or one can't be read.
+    /// If there is no address, or one is invalid.
     pub fn new(options: &Options) -> Result<Self, AddressError> {
         Ok(Self {
             channels: Channels::new(&options.addresses, options.connections, options.tls.clone())?,
@@ -177,7 +177,7 @@ impl Client {
             .map(drop)
     }
 
-    /// Stores a value; answers with the key's version.
+    /// Stores a value; returns the key's version.
     pub async fn put_versioned(
         &self,
         key: impl Into<Bytes>,
@@ -216,7 +216,7 @@ impl Client {
         .map(|response| response.version)
     }
 
-    /// Adds bytes to the end of a value; answers with its length.
+    /// Appends to a value; returns its new length.
     pub async fn append(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Outcome<u64> {
         let request = pb::AppendRequest {
             key: key.into(),
@@ -240,7 +240,7 @@ impl Client {
         .await
     }
 
-    /// Removes keys; answers with how many existed.
+    /// Removes keys; returns how many existed.
     pub async fn delete(&self, keys: Vec<Bytes>) -> Outcome<u64> {
         let request = pb::DeleteRequest {
             keys,
@@ -254,7 +254,7 @@ impl Client {
         .map(|response| response.deleted)
     }
 
-    /// Stores a value if the key holds what is expected.
+    /// Stores a value if the key is in the expected state.
     pub async fn compare_and_set(
         &self,
         key: impl Into<Bytes>,
@@ -301,7 +301,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// When no node answered in time, or the request can't be right.
+    /// When no node answered in time, or the request is invalid.
     pub async fn get(
         &self,
         key: impl Into<Bytes>,
@@ -319,12 +319,12 @@ impl Client {
         .map(|response| response.value)
     }
 
-    /// Reads a key at the node that was named first, the nearest, which answers by itself if it can
-    /// prove that the answer is at most so old; else at another one.
+    /// A bounded-staleness read. The first configured node, taken to be the nearest, serves it
+    /// locally if it can prove that its state is within the bound; otherwise another node does.
     ///
     /// # Errors
     ///
-    /// When no node answered in time, or the request can't be right.
+    /// When no node answered in time, or the request is invalid.
     pub async fn get_within(
         &self,
         key: impl Into<Bytes>,
@@ -378,7 +378,7 @@ impl Client {
         })
     }
 
-    /// The status of each node that the client was told of, with its address.
+    /// The status of each configured node, with its address.
     pub async fn status_of_all(&self) -> Vec<(String, Result<StatusResponse, Failed>)> {
         let mut found = Vec::new();
         for target in self.channels.all() {
@@ -434,7 +434,7 @@ impl Client {
         .map(|admin_pb::RemoveMemberResponse {}| ())
     }
 
-    /// Moves the leadership, to the best voter if none is named; answers with the leader.
+    /// Transfers leadership, by default to the best voter; returns the new leader.
     pub async fn transfer_leadership(&self, to: Option<u64>) -> Outcome<u64> {
         let request = admin_pb::TransferLeadershipRequest {
             to: to.unwrap_or(0),
@@ -446,7 +446,7 @@ impl Client {
         .map(|response| response.leader)
     }
 
-    /// Chooses how the cluster's leaders serve linearizable reads by themselves.
+    /// Sets the lease policy, by which leaders serve linearizable reads locally.
     pub async fn set_lease(&self, policy: LeasePolicy) -> Outcome<()> {
         self.set_lease_in_zones(policy, Vec::new()).await
     }

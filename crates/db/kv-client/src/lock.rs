@@ -137,24 +137,24 @@ impl Lock {
         &self.name
     }
 
-    /// Its token, for writes that are refused once the lock is lost.
+    /// The fencing token, for writes that must be refused once the lock is lost.
     #[must_use]
     pub const fn token(&self) -> u64 {
         self.token
     }
 
-    /// Returns when the lock is lost, and why.
+    /// Waits until the lock is lost, and returns the reason.
     pub async fn lost(&mut self) -> Arc<str> {
         let lost = self.lost.wait_for(Option::is_some).await;
         let why = lost.ok().and_then(|why| why.clone());
         why.unwrap_or_else(|| "its renewal task has stopped".into())
     }
 
-    /// Frees the lock, so that the next one needn't wait until it ends.
+    /// Releases the lock, so that the next waiter need not wait for its expiry.
     ///
     /// # Errors
     ///
-    /// When no node could tell in time whether it is free. It ends by itself then.
+    /// When no node confirmed the release in time. The lock then expires after its TTL.
     pub async fn release(mut self) -> Result<(), Failed> {
         drop(self.stop.take());
         match self.renewals.await {

@@ -66,9 +66,9 @@ pub struct ServiceArgs {
 pub struct ServiceListener {
     /// The clients that may reach it; a more exposed address is refused.
     pub reach: Reach,
-    /// Encryption, if there is any.
+    /// The TLS configuration, if any.
     pub tls: Option<Tls>,
-    /// Whose certificates will do, besides those of nodes.
+    /// The certificate names that are admitted, besides those of nodes.
     pub allow: Vec<String>,
     /// The cluster that authenticates callers, if only its users are admitted.
     pub users: Option<Users>,
@@ -80,10 +80,10 @@ pub enum ServiceError {
     /// The certificates are of no use.
     #[error("cannot set up TLS")]
     Tls(#[from] TlsError),
-    /// The cluster with the users doesn't answer, or doesn't tell.
+    /// The cluster with the users is unreachable or refused the request.
     #[error("cannot query the users of the cluster at {addresses}")]
     Users {
-        /// Where it was asked.
+        /// The cluster's addresses.
         addresses: String,
         /// Why.
         #[source]
@@ -106,11 +106,11 @@ impl ServiceError {
 }
 
 impl ServiceArgs {
-    /// Reads the certificates, and finds the users.
+    /// Loads the certificates, and connects to the cluster with the users.
     ///
     /// # Errors
     ///
-    /// When they are of no use, or the cluster doesn't answer.
+    /// If the certificates are unusable, or the cluster does not answer.
     pub async fn door(&self) -> Result<ServiceListener, ServiceError> {
         let tls = self.tls_dir.as_deref();
         let tls = tls.map(|dir| Tls::open_server(dir, Demand::Always));
@@ -137,11 +137,11 @@ impl ServiceArgs {
 }
 
 impl ServiceListener {
-    /// Listens at `host:port` for clients of gRPC.
+    /// Listens on `host:port` for gRPC clients.
     ///
     /// # Errors
     ///
-    /// When others could reach it than may, or it can't be had.
+    /// If the address is more exposed than allowed, or cannot be bound.
     pub fn open(&self, address: &str) -> Result<Arrivals, listen::Error> {
         let listener = bind(address, self.reach)?.listener()?;
         let entrance = Entrance {

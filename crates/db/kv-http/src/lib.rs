@@ -26,7 +26,7 @@ const UPKEEP: Duration = Duration::from_secs(5);
 /// Why the HTTP frontend could not start or stopped.
 #[derive(Debug, Error)]
 pub enum HttpError {
-    /// The port can't be had.
+    /// The address cannot be bound.
     #[error("no port for metrics and health")]
     Listen(#[source] listen::Error),
     /// Serving failed.
@@ -39,11 +39,11 @@ pub enum HttpError {
 pub struct HttpServer(Listener);
 
 impl HttpServer {
-    /// Listens on `host:port`; port 0 takes a free one. Called on the runtime that serves.
+    /// Listens on `host:port`; port 0 picks a free one. Called on the runtime that serves.
     ///
     /// # Errors
     ///
-    /// When the address can't be listened on.
+    /// When the address cannot be bound.
     pub fn bind(address: &str, reach: Reach) -> Result<Self, HttpError> {
         listen::bind(address, reach)
             .and_then(listen::Socket::listener)

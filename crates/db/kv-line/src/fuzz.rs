@@ -14,7 +14,7 @@ const LINE_BYTES_MAX: usize = 64;
 ///
 /// # Panics
 ///
-/// When it isn't so: that is the finding.
+/// If a check fails, which the fuzzer reports.
 pub fn fuzz_lines(data: &[u8]) {
     let Some((&piece, input)) = data.split_first() else {
         return;

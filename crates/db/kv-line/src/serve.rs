@@ -25,7 +25,7 @@ pub struct Options {
     /// The clients that may reach `listen`; a more exposed address is refused. Default: loopback
     /// only.
     pub reach: Reach,
-    /// Clients at once; more are refused. Default 10,000.
+    /// The limit on concurrent clients. Default 10,000.
     pub clients_max: usize,
 }
 
@@ -42,7 +42,7 @@ impl Default for Options {
 /// Why the line frontend could not start.
 #[derive(Debug, Error)]
 pub enum LineError {
-    /// The port can't be had.
+    /// The address cannot be bound.
     #[error("no port for clients that send lines")]
     Listen(#[source] listen::Error),
 }
@@ -60,7 +60,7 @@ impl LineServer {
     ///
     /// # Errors
     ///
-    /// When the address can't be listened on.
+    /// When the address cannot be bound.
     pub fn start(handle: Handle, options: &Options) -> Result<Self, LineError> {
         let listener = listen::bind(&options.listen, options.reach)
             .and_then(listen::Socket::listener)

@@ -56,18 +56,18 @@ pub use txn::{Answer, Done, Txn};
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 const SETTLING_PAUSE: Duration = Duration::from_millis(100);
 
-/// Entries that [`Store::list`] returns at most; a longer list is an error, so that it can't be
-/// taken for a complete one.
+/// The limit on entries that [`Store::list`] returns. Exceeding it is an error, so that a truncated
+/// list is not mistaken for a complete one.
 pub const LIST_ENTRIES_MAX: usize = 1 << 20;
 
 /// Bytes of keys and values that [`Store::list`] returns at most.
 pub const LIST_BYTES_MAX: usize = 1 << 30;
 
-/// A place for a service's state. Cheap to clone; clones are the same store.
+/// A service's persistent state: an embedded node or a remote cluster. Clones are cheap and share
+/// the store.
 ///
-/// Keys begin with the service's name: `miner/..`, `mr/..`. Neither of the two kinds does anything
-/// by itself when all clones are dropped without [`Self::close`]: an embedded node then ends as in
-/// a crash, which loses nothing that was acknowledged.
+/// Keys begin with the service's name: `miner/..`, `mr/..`. If all clones are dropped without
+/// [`Self::close`], an embedded node stops as in a crash, which loses no acknowledged write.
 #[derive(Clone, Debug)]
 pub struct Store(Backend);
 
@@ -82,20 +82,20 @@ enum Backend {
 pub struct Found {
     /// The bytes.
     pub value: Bytes,
-    /// Counts the key's writes since it came into being, from 1.
+    /// The number of writes to the key since its creation, from 1.
     pub version: u64,
 }
 
 /// The condition of a [`Store::put_if`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Expected {
-    /// Nothing: the key must not exist.
+    /// The key must not exist.
     Absent,
     /// The version that a read or a write returned.
     Version(u64),
 }
 
-/// A [`Store::put_if`] that changed nothing, because the key holds something else.
+/// A [`Store::put_if`] that changed nothing, because its condition failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Conflict {
     /// The key's version; `None` if it does not exist.
@@ -136,11 +136,11 @@ impl Store {
         })
     }
 
-    /// Writes a key whatever it holds; returns its new version. It is durable when this returns.
+    /// Writes a key unconditionally and durably; returns its new version.
     ///
     /// # Errors
     ///
-    /// See [`StoreError`]: which of them say that nothing was changed, and which don't know.
+    /// See [`StoreError`] for which errors leave the outcome unknown.
     pub fn put<'a>(&'a self, key: &'a [u8], value: &'a [u8]) -> Boxed<'a, Result<u64, StoreError>> {
         Box::pin(async move {
             match &self.0 {
@@ -150,8 +150,8 @@ impl Store {
         })
     }
 
-    /// Writes a key if it holds what is expected; returns its new version, or what was found
-    /// instead. It is durable when this returns.
+    /// Writes a key if it is in the expected state; returns its new version, or the conflict. It is
+    /// durable when this returns.
     ///
     /// # Errors
     ///
@@ -174,8 +174,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Self::put`]. Against a cluster it is repeated under its name while its outcome is unknown, so
-    /// [`StoreError::Unknown`] means that no node could tell until the time was over.
+    /// As [`Self::put`]. On a cluster it is retried with an idempotency key while its outcome is
+    /// unknown, so [`StoreError::Unknown`] means that the retries timed out.
     pub fn transact<'a>(&'a self, txn: &'a Txn) -> Boxed<'a, Result<Done, StoreError>> {
         Box::pin(async move {
             match &self.0 {
@@ -185,9 +185,9 @@ impl Store {
         })
     }
 
-    /// Runs a transaction under a name: given again with the same name within 10 minutes, by whomever and
-    /// after whatever restart, it takes effect once and gives its first answer. So this settles a
-    /// [`StoreError::Unknown`]; it does so by itself for as long as a call may take.
+    /// Runs a transaction with an idempotency key. If any client repeats the key within 10 minutes,
+    /// also after restarts, the transaction takes effect once and returns its first result. This
+    /// resolves a [`StoreError::Unknown`]; the call itself retries until it times out.
     ///
     /// # Errors
     ///
@@ -208,11 +208,11 @@ impl Store {
     /// Updates a value by compare-and-set: reads the key, calls `change`, and retries after a
     /// concurrent write. Returns the resulting value; `change` returns `None` to leave it as it is.
     ///
-    /// `change` may be asked several times, but its last answer alone takes effect, and once.
+    /// `change` may be called several times; only its last result takes effect, and only once.
     ///
     /// # Errors
     ///
-    /// As [`Self::put`]. After [`StoreError::Unknown`] the last answer may stand.
+    /// As [`Self::put`]. After [`StoreError::Unknown`] that result may have been written.
     pub async fn update(
         &self,
         key: &[u8],
@@ -238,7 +238,8 @@ impl Store {
         }
     }
 
-    /// Takes a lock and holds it until it is released or dropped; `None` if it wasn't free in time.
+    /// Acquires a lock and holds it until it is released or dropped; `None` if it wasn't free in
+    /// time.
     ///
     /// # Errors
     ///
@@ -257,8 +258,8 @@ impl Store {
         })
     }
 
-    /// The same store, whose writes all take effect only while a lock is held under this token. The
-    /// others end with [`StoreError::Fenced`].
+    /// A clone whose writes carry this fencing token. They fail with [`StoreError::Fenced`] unless
+    /// the lock is still held with it.
     #[must_use]
     pub fn fenced(&self, lock: &[u8], token: u64) -> Self {
         let lock = Bytes::copy_from_slice(lock);
@@ -282,13 +283,13 @@ impl Store {
         })
     }
 
-    /// All keys that begin with a prefix, in the order of their bytes. Read page by page: what is
-    /// written meanwhile may be there or not, all else is.
+    /// All keys that begin with a prefix, in byte order. They are read page by page, so concurrent
+    /// writes may or may not be included.
     ///
     /// # Errors
     ///
-    /// As [`Self::get`], and [`StoreError::Invalid`] when there are more than
-    /// [`LIST_ENTRIES_MAX`] entries or [`LIST_BYTES_MAX`] bytes.
+    /// As [`Self::get`], and [`StoreError::Invalid`] when there are more than [`LIST_ENTRIES_MAX`]
+    /// entries or [`LIST_BYTES_MAX`] bytes.
     pub fn list<'a>(
         &'a self,
         prefix: &'a [u8],
@@ -303,8 +304,8 @@ impl Store {
         })
     }
 
-    /// The next keys that begin with a prefix, behind `after`, in the order of their bytes: up to 1,000
-    /// records or about 1 MiB. And whether there are more.
+    /// The next page of keys with a prefix after `after`, in byte order: up to 1,000 records or
+    /// about 1 MiB. Also returns whether there are more.
     ///
     /// # Errors
     ///
@@ -322,12 +323,12 @@ impl Store {
         })
     }
 
-    /// Ends the store for all clones. An embedded node writes everything down, so that the next
-    /// start is quick, and leaves the directory free for another process when this returns.
+    /// Closes the store for all clones. An embedded node writes a checkpoint, so that the next
+    /// start is fast, and unlocks its directory before this returns.
     ///
     /// # Errors
     ///
-    /// When an embedded node had failed before; what was acknowledged is safe all the same.
+    /// If an embedded node had already failed; acknowledged writes are still safe.
     pub fn close(self) -> Boxed<'static, Result<(), StoreError>> {
         Box::pin(async move {
             match self.0 {

@@ -71,7 +71,7 @@ impl Checkers {
         self.replication.forget(id)
     }
 
-    /// What was applied at an index, by whichever node was first.
+    /// The entry that the first node applied at an index.
     #[must_use]
     pub fn applied(&self, index: LogIndex) -> Option<&AppliedEntry> {
         self.state_machine_safety.applied(index)

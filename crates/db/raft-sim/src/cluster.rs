@@ -15,7 +15,7 @@ use crate::operations;
 use crate::options::Options;
 use crate::users::Users;
 
-/// What the harness schedules.
+/// A scheduled task of the harness.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Task {
     /// A fault begins.

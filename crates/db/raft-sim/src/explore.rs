@@ -48,9 +48,9 @@ pub struct Exploration {
     pub states: u64,
     /// Steps taken.
     pub steps: u64,
-    /// Reads served by a leader that had committed something.
+    /// Reads served by a leader that had committed an entry of its term.
     pub reads: u64,
-    /// Reads served by one that hadn't, or by the holder of a read lease.
+    /// Reads served by a leader that had not, or by the holder of a read lease.
     pub inherited: u64,
     /// Steps after which a leader had to wait before it may commit.
     pub waiting: u64,

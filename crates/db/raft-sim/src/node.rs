@@ -46,7 +46,7 @@ pub struct NodeConfig {
     pub group: group_core::Config,
     /// Where a brand-new log begins.
     pub bootstrap: LogBase,
-    /// Take a snapshot and drop the log's front after so many entries; `None`: never.
+    /// Take a snapshot and compact the log after this many entries; `None`: never.
     pub snapshot_every: Option<u64>,
     /// The longest delay of applying, of reading back and of snapshot work.
     pub lag_max: Duration,
@@ -114,7 +114,7 @@ pub struct RaftNode {
 type NodeContext<'a> = Context<'a, Packet>;
 
 impl RaftNode {
-    /// Hands the core an input past the group, then carries out what it asks for.
+    /// Passes an input directly to the core, bypassing the group, and then processes its outputs.
     pub fn input<R>(
         &mut self,
         context: &mut NodeContext<'_>,
@@ -156,7 +156,7 @@ impl RaftNode {
         disrupted
     }
 
-    /// Takes a snapshot now; the log's front goes when it is durable.
+    /// Takes a snapshot now; the log is compacted once it is durable.
     pub fn take_snapshot(&mut self, context: &mut NodeContext<'_>) {
         if self.installing || self.batch.snapshot.is_some() {
             return;

@@ -92,11 +92,11 @@ pub struct Options {
     pub liveness: Duration,
     /// Whether a minority stays down when the rest is healed.
     pub heal_quorum_only: bool,
-    /// Whether the core's own check of its state counts as a checker.
+    /// Whether the core's invariant check counts as a checker.
     pub core_checks: bool,
     /// Whether nodes send node heartbeats, so that the group may quiesce.
     pub dozes: bool,
-    /// Stop after so many steps of the world.
+    /// Stop after this many steps of the world.
     pub steps_max: Option<u64>,
 }
 

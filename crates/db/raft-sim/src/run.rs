@@ -58,7 +58,7 @@ impl fmt::Display for Summary {
 /// The caller's choices besides the seed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct RunOptions {
-    /// Stop after so many steps of the world, without a liveness phase.
+    /// Stop after this many steps of the world, without a liveness phase.
     pub steps_max: Option<u64>,
     /// Draw options for group-wide lease policies.
     pub leases: bool,

@@ -71,7 +71,7 @@ impl Scenario {
         }
     }
 
-    /// Starts a cluster of so many servers.
+    /// Starts a cluster of this many servers.
     #[must_use]
     pub fn new(seed: u64, servers: u64, network: NetworkOptions) -> Self {
         Self::with_options(seed, &Self::options(servers, network))

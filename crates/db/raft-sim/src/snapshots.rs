@@ -58,7 +58,7 @@ impl Snapshots {
     ///
     /// # Errors
     ///
-    /// Never now; a place for formats to come.
+    /// Currently never.
     pub fn machine(&self, bootstrap: &LogBase) -> Result<Machine, String> {
         Ok(self
             .stored
@@ -131,7 +131,7 @@ impl Snapshots {
         }
     }
 
-    /// Keeps a chunk; says how many bytes are held, or `None` for a gap.
+    /// Stores a chunk; returns the number of bytes stored so far, or `None` for a gap.
     pub fn store(&mut self, snapshot: SnapshotId, offset: u64, data: &[u8]) -> Option<u64> {
         if offset == 0 {
             self.receiving = Some((snapshot, Vec::new()));

@@ -54,12 +54,11 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Finds what survived on a disk. `bootstrap` is where a log begins that has no base
-    /// of its own.
+    /// Recovers the log from a disk. `bootstrap` is the base of a log that has none.
     ///
     /// # Errors
     ///
-    /// When the file is damaged where it was durable, or the disk takes nothing.
+    /// If durable data is corrupt, or the disk cannot be written.
     ///
     /// # Panics
     ///
@@ -110,11 +109,11 @@ impl LogStore {
         Ok(store)
     }
 
-    /// Writes what the core wants persisted, without a sync.
+    /// Writes a `Persist`, without a sync.
     ///
     /// # Errors
     ///
-    /// When the disk is full; the store is of no use then.
+    /// When the disk is full; the store is then unusable.
     ///
     /// # Panics
     ///
@@ -150,11 +149,11 @@ impl LogStore {
         Ok(())
     }
 
-    /// Writes that the log begins later, without a sync.
+    /// Records a compaction, without a sync.
     ///
     /// # Errors
     ///
-    /// When the disk is full; the store is of no use then.
+    /// When the disk is full; the store is then unusable.
     ///
     /// # Panics
     ///
@@ -169,11 +168,11 @@ impl LogStore {
         Ok(())
     }
 
-    /// The log begins after an installed snapshot that it doesn't contain.
+    /// Resets the log to the base of an installed snapshot that it does not contain.
     ///
     /// # Errors
     ///
-    /// When the disk is full; the store is of no use then.
+    /// When the disk is full; the store is then unusable.
     pub fn replace(&mut self, disk: &mut Disk, base: &LogBase) -> Result<(), DiskError> {
         self.slots.clear();
         self.put_base(disk.len(FILE), REPLACED, base);
@@ -187,7 +186,7 @@ impl LogStore {
         self.synced = self.synced.max(offset);
     }
 
-    /// Deletes what is before the base; the base must be durable.
+    /// Deletes the entries before the base, which must be durable.
     pub fn trim(&self, disk: &mut Disk) {
         let first = self
             .slots
@@ -199,11 +198,11 @@ impl LogStore {
         }
     }
 
-    /// Reads entries back; `None` if they are gone.
+    /// Reads entries back; `None` if they are compacted.
     ///
     /// # Errors
     ///
-    /// When the file is damaged: the store is of no use then.
+    /// When the file is damaged: the store is then unusable.
     pub fn fetch(
         &self,
         disk: &Disk,
@@ -322,7 +321,7 @@ impl LogStore {
         true
     }
 
-    /// Where the file ends: what the next sync makes durable.
+    /// The file's end offset, which the next sync makes durable.
     #[must_use]
     pub fn end(disk: &Disk) -> u64 {
         disk.len(FILE)

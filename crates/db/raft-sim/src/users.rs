@@ -44,7 +44,7 @@ pub struct Told {
     pub fenced: u64,
     /// Changes delivered to watches.
     pub changes: u64,
-    /// Watches that ended because their history was gone.
+    /// Watches that ended because their history was compacted.
     pub gone: u64,
 }
 

@@ -16,18 +16,16 @@ use crate::planted::PlantedBug;
 /// The configuration of a Raft member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// The shortest time without a leader after which a follower campaigns, and how
-    /// long it refuses votes to others after hearing from one.
+    /// The minimum election timeout, which is also how long a follower refuses votes after hearing
+    /// from its leader.
     ///
-    /// Default 1 s: ten heartbeats may be lost, and a failure is noticed at once by
-    /// people's standards. Below a few round trips of the network elections start for
-    /// no reason; at many seconds every crash of a leader is an outage of that length.
+    /// Default 1 s, which tolerates ten lost heartbeats. Below a few network round trips, elections
+    /// start spuriously; at many seconds, every leader crash is an outage of that length.
     pub election_timeout_min: Duration,
-    /// The longest such time; each wait is drawn between the two, so that candidates
-    /// don't collide. Also how long a leader goes on without hearing from a quorum,
-    /// and how long a leadership transfer may take.
+    /// The maximum election timeout; each timeout is random between the two, so that candidates
+    /// don't collide. Also the check-quorum interval, and the timeout of a leadership transfer.
     ///
-    /// Default 2 s. Too close to the minimum, votes split again and again.
+    /// Default 2 s. Too close to the minimum, it causes repeated split votes.
     pub election_timeout_max: Duration,
     /// The interval between a leader's heartbeats.
     ///
@@ -37,10 +35,10 @@ pub struct Config {
     /// The time for which a leader waits to piggyback its commit index on further entries, before
     /// it sends a separate message. Follower reads do not wait for it.
     ///
-    /// Default zero: at once, which is a message more to each follower for each entry.
+    /// Default zero: no delay, at the cost of one extra message per follower and entry.
     pub commit_notice_delay: Duration,
-    /// Lets the leader answer reads on its own while a quorum promised not to elect
-    /// another. `None`: every read costs a round of heartbeats.
+    /// Lets the leader serve reads locally while a quorum has promised not to elect another.
+    /// `None`: every read costs a round of heartbeats.
     pub lease: Option<Lease>,
     /// The duration of a disk write after which the node counts its disk as stalled, transfers
     /// leadership and stops campaigning.
@@ -51,19 +49,19 @@ pub struct Config {
     /// The idle time after which a leader rewrites its vote, to check that its disk still responds.
     /// `None`: a dead disk is noticed at the next proposal.
     ///
-    /// Default 10 s, which costs an idle group one small write in that time. What it finds is
-    /// subject to `disk_stall_timeout`.
+    /// Default 10 s, which costs an idle group one small write in that time. The write is subject
+    /// to `disk_stall_timeout`.
     pub disk_probe_interval: Option<Duration>,
     /// The limit on appends in flight to one follower.
     ///
-    /// Default 256. One means stop and wait; more than the link's bandwidth times its
-    /// delay only adds latency when it is slow.
+    /// Default 256. One means stop-and-wait; more than the bandwidth-delay product only adds
+    /// latency on a slow link.
     pub inflight_messages_max: usize,
     /// The limit on bytes of entries in flight to one follower. One message is always allowed,
     /// whatever its size.
     ///
-    /// Default 16 MiB: what 1 Gbit/s carries in 130 ms. Less than the link's bandwidth times
-    /// its delay leaves it idle; more makes a slow follower's backlog the network's.
+    /// Default 16 MiB: what 1 Gbit/s carries in 130 ms. Less than the bandwidth-delay product
+    /// leaves the link idle; more queues a slow follower's backlog in the network.
     pub inflight_bytes_max: usize,
     /// Bytes of entries in one message; one larger entry goes alone.
     ///
@@ -72,8 +70,8 @@ pub struct Config {
     pub append_bytes_max: usize,
     /// Bytes of entries in one [`crate::Committed`]; one larger entry goes alone.
     ///
-    /// Default 4 MiB. Small values cost calls; with large ones a node that has much to catch
-    /// up with answers nothing else for long.
+    /// Default 4 MiB. Small values cost calls; with large ones a node that is catching up is
+    /// unresponsive for long periods.
     pub apply_bytes_max: usize,
     /// The largest payload [`crate::Raft::propose`] accepts.
     ///
@@ -81,9 +79,9 @@ pub struct Config {
     /// entry is one message, so it must fit what the transport carries.
     pub entry_bytes_max: usize,
     /// Bytes of proposed entries that aren't committed yet; more are refused with
-    /// [`crate::ProposeError::Overloaded`]. At least one entry is always let in.
+    /// [`crate::ProposeError::Overloaded`]. At least one entry is always accepted.
     ///
-    /// Default 64 MiB: without a quorum a leader's memory must not grow for ever.
+    /// Default 64 MiB: without a quorum a leader's memory must not grow without bound.
     pub uncommitted_bytes_max: usize,
     /// Bytes of entries kept in memory for followers that lag a little; older ones
     /// are fetched from disk. Entries that aren't both durable and committed stay in
@@ -95,11 +93,11 @@ pub struct Config {
     ///
     /// Default 1 MiB. One chunk is in flight to a follower at a time.
     pub snapshot_chunk_bytes: usize,
-    /// Entries a learner may lack and still be promoted.
+    /// The largest lag, in entries, at which a learner may be promoted.
     ///
-    /// Default 1,000. A voter that lags holds up commits as soon as another fails.
+    /// Default 1,000. A lagging voter delays commits as soon as another fails.
     pub promote_lag_max: u64,
-    /// The bug to show, in builds for testing the tests.
+    /// A planted bug, in builds that test the checkers.
     #[cfg(feature = "planted")]
     pub planted: Option<PlantedBug>,
 }
@@ -127,7 +125,7 @@ impl Default for Lease {
 }
 
 impl Lease {
-    /// A span that certainly is over on this clock before `span` is over on another.
+    /// A duration that, allowing for drift, elapses on this clock before `span` does on any other.
     #[must_use]
     pub fn shortened(self, span: Duration) -> Duration {
         // Two clocks, one fast and one slow: twice the drift.
@@ -163,7 +161,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks that the fields make sense together.
+    /// Checks the constraints between the fields.
     ///
     /// # Errors
     ///
@@ -212,8 +210,8 @@ impl Config {
         Ok(Valid(self))
     }
 
-    /// The same with another election timeout; whatever depends on it keeps the proportions of
-    /// the defaults.
+    /// Sets the election timeout, and scales the dependent timeouts in the proportions of the
+    /// defaults.
     #[must_use]
     pub fn with_election_timeout(self, timeout: Duration) -> Self {
         let lease = self.lease.map(|lease| Lease {
@@ -320,7 +318,7 @@ pub enum ConfigError {
     /// See [`Lease::drift_ppm`].
     #[error("lease.drift_ppm must be at most {DRIFT_PPM_MAX}")]
     Drift,
-    /// Nothing would ever get through.
+    /// A limit is zero, which would prevent all progress.
     #[error("{field} must be above zero")]
     Zero {
         /// Which field.

@@ -64,8 +64,8 @@ impl Raft {
         }
     }
 
-    /// A voter that this leader should hand over to because its own disk is in no state to lead: one
-    /// that has written an entry of this term, and doesn't say that its disk is no better.
+    /// A voter to transfer leadership to, because this leader's disk is unfit: one that has
+    /// persisted an entry of this term and does not report an unfit disk.
     #[must_use]
     pub fn better_disk(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else {

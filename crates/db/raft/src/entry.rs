@@ -25,7 +25,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Bytes this entry takes in a message and counts against every byte limit.
+    /// The entry's size in a message, which counts against every byte limit.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         wire::ENTRY_HEADER_BYTES + self.payload.encoded_len()
@@ -35,8 +35,8 @@ impl Entry {
 /// The contents of an entry.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Payload {
-    /// Nothing: every leader starts its term with one, because committing an entry of
-    /// its own term is the only way to learn what is committed (paper, section 8).
+    /// A no-op: every leader starts its term with one, because committing an entry of its own term
+    /// is the only way to learn what is committed (paper, section 8).
     Noop,
     /// The members of the group from this position on, effective when appended.
     Membership(Arc<Membership>),
@@ -68,7 +68,7 @@ pub struct Entries {
 }
 
 impl Entries {
-    /// Bytes of all entries, as they count against the limits.
+    /// The total size of the entries, as counted against the limits.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         self.iter().map(Entry::encoded_len).sum()
@@ -134,7 +134,7 @@ impl FromIterator<Entry> for Entries {
     }
 }
 
-/// The entries one after the other; each is cloned, which copies no bytes.
+/// An iterator over the entries. Each is cloned, which copies no payload.
 #[derive(Clone, Debug)]
 pub struct EntriesIntoIter(Entries);
 
@@ -166,10 +166,10 @@ impl<'a> IntoIterator for &'a Entries {
     }
 }
 
-/// The term a node is in and whom it voted for in that term.
+/// A node's current term and vote.
 ///
-/// Both are persisted in one record: a term without its vote, or a vote without its
-/// term, would let a restarted node vote twice (trap 18).
+/// Both are persisted in one record: a term without its vote, or a vote without its term, would let
+/// a restarted node vote twice (trap 18).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct HardState {
     /// The newest term this node has seen.
@@ -178,8 +178,8 @@ pub struct HardState {
     pub vote: Option<NodeId>,
 }
 
-/// The point where a log begins: what the compacted prefix or the installed snapshot
-/// ends with.
+/// The start of a log: the last index, term and membership of its compacted prefix or installed
+/// snapshot.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct LogBase {
     /// The last index that is no longer in the log.
@@ -227,7 +227,7 @@ pub struct Restored {
     /// of a snapshot and the persist of its base; the driver then first gives the log
     /// the base that came with [`crate::SnapshotAction::Install`].
     pub applied: LogIndex,
-    /// An index known to be committed, from `applied` to `last_index`; `applied` if
-    /// nothing better was kept.
+    /// An index known to be committed, from `applied` to `last_index`; `applied` if no commit index
+    /// was stored.
     pub committed: LogIndex,
 }

@@ -4,13 +4,13 @@ use stdx::NodeId;
 
 use crate::membership::ChangeError;
 
-/// Why a proposal wasn't taken: certainly not executed.
+/// Why a proposal was rejected. It will never be executed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ProposeError {
     /// Only the leader takes proposals.
     #[error("not the leader{}", hint_text(*.hint))]
     NotLeader {
-        /// Who may be.
+        /// The presumed leader.
         hint: Option<NodeId>,
     },
     /// Larger than an entry may be.
@@ -21,7 +21,7 @@ pub enum ProposeError {
         /// The limit.
         bytes_max: usize,
     },
-    /// Too much is proposed and not yet committed.
+    /// The limit on uncommitted bytes is reached.
     #[error("{bytes} bytes of proposals wait for a quorum, {bytes_max} are allowed: try again")]
     Overloaded {
         /// Bytes that wait.
@@ -32,7 +32,7 @@ pub enum ProposeError {
     /// Leadership is being handed over.
     #[error("leadership is being transferred to {to}: try again there")]
     Transferring {
-        /// To whom.
+        /// The transfer's target.
         to: NodeId,
     },
     /// An earlier leader may still have a lease, and this group waits it out.
@@ -40,28 +40,28 @@ pub enum ProposeError {
     LeaseWait,
 }
 
-/// Why a change of members wasn't taken.
+/// Why a membership change was rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum MembershipError {
     /// Only the leader changes members.
     #[error("not the leader{}", hint_text(*.hint))]
     NotLeader {
-        /// Who may be.
+        /// The presumed leader.
         hint: Option<NodeId>,
     },
     /// Leadership is being handed over.
     #[error("leadership is being transferred to {to}: try again there")]
     Transferring {
-        /// To whom.
+        /// The transfer's target.
         to: NodeId,
     },
     /// No entry of the leader's own term is committed yet (trap 3).
     #[error("the leader has not committed an entry of its term yet: try again")]
     TermNotCommitted,
-    /// An earlier change isn't through.
+    /// An earlier change is still in progress.
     #[error("an earlier membership change is still in progress: try again")]
     InProgress,
-    /// The learner lacks too much to be given a vote.
+    /// The learner lags too far to be promoted.
     #[error("{id} lacks {lag} entries, {lag_max} are allowed: try again when it has caught up")]
     LearnerBehind {
         /// The learner.
@@ -71,7 +71,7 @@ pub enum MembershipError {
         /// The limit.
         lag_max: u64,
     },
-    /// It makes no sense for these members.
+    /// The change is invalid for the current membership.
     #[error(transparent)]
     Change(#[from] ChangeError),
 }
@@ -79,30 +79,30 @@ pub enum MembershipError {
 /// Why a transfer wasn't started.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TransferError {
-    /// Only the leader can hand leadership over.
+    /// Only the leader can transfer leadership.
     #[error("not the leader{}", hint_text(*.hint))]
     NotLeader {
-        /// Who may be.
+        /// The presumed leader.
         hint: Option<NodeId>,
     },
     /// Only another voter can take over.
     #[error("{to} is not another voter")]
     NotVoter {
-        /// Who was asked for.
+        /// The requested target.
         to: NodeId,
     },
-    /// There is no other voter that answers.
+    /// No other voter is responsive.
     #[error("no other voter answers")]
     NoTarget,
     /// A transfer is in progress.
     #[error("leadership is being transferred to {to} already")]
     InProgress {
-        /// To whom.
+        /// The transfer's target.
         to: NodeId,
     },
 }
 
-/// Why a read wasn't taken.
+/// Why a read was rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ReadError {
     /// No leader is known.

@@ -13,10 +13,10 @@ use crate::membership::Membership;
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ReadToken(pub u64);
 
-/// The part a node plays at the moment.
+/// A node's current role.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum RoleKind {
-    /// Takes entries from a leader, or waits for one.
+    /// Accepts entries from a leader, or waits for one.
     Follower,
     /// Runs a pre-vote: asks whether an election could be won, without raising any term.
     PreCandidate,
@@ -26,10 +26,10 @@ pub enum RoleKind {
     Leader,
 }
 
-/// Why a read can't be answered here and now. The read had no effect: try again.
+/// Why a read failed. It had no effect, and may be retried.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ReadFailure {
-    /// This node is no longer (or not yet) sure who leads.
+    /// The leader has changed or is unknown.
     LeaderChanged,
     /// The leader didn't answer in time.
     TimedOut,
@@ -40,13 +40,13 @@ pub enum ReadFailure {
 pub enum TransferOutcome {
     /// Another member leads a newer term, or is about to.
     SteppedDown,
-    /// The target didn't take over in time; this node leads on and accepts proposals.
+    /// The target didn't take over in time; this node remains leader and accepts proposals again.
     TimedOut,
     /// The target is no longer a voter.
     TargetRemoved,
 }
 
-/// Something the owner of a node may want to know.
+/// An event for the node's driver.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Event {
     /// The node plays another part.
@@ -57,7 +57,7 @@ pub enum Event {
         to: RoleKind,
         /// The term it happened in.
         term: Term,
-        /// What made it happen.
+        /// The cause.
         reason: RoleReason,
     },
     /// The presumed leader has changed; `None` while none is known.
@@ -86,20 +86,20 @@ pub enum Event {
         /// Why.
         reason: ReadFailure,
     },
-    /// The leader's lease was gained (with its first end) or given up (`None`). One that is
+    /// The leader's lease was acquired (with its initial expiry) or dropped (`None`). One that is
     /// merely not renewed in time isn't reported: see [`crate::Raft::lease_until`].
     LeaseChanged {
         /// When it ends unless renewed.
         until: Option<Instant>,
     },
-    /// Other members are in effect: an entry was appended, truncated or snapshotted.
+    /// The effective membership changed: an entry was appended, truncated or snapshotted.
     MembershipChanged {
-        /// The entry (or base) that put them in effect.
+        /// The index of the entry or log base that holds it.
         index: LogIndex,
         /// The members.
         membership: Arc<Membership>,
     },
-    /// The members in effect are committed: they can no longer be rolled back.
+    /// The effective membership is committed, and can no longer be rolled back.
     MembershipCommitted {
         /// The entry.
         index: LogIndex,
@@ -108,16 +108,16 @@ pub enum Event {
     },
     /// A transfer that this node started is over.
     TransferEnded {
-        /// Whom leadership was offered to.
+        /// The transfer's target.
         to: NodeId,
         /// How it ended.
         outcome: TransferOutcome,
     },
-    /// Entries from this index on were replaced here. The outcome of proposals there is
-    /// *unknown*: another node may still hold one, lead later and commit it. Lost for good
-    /// is only what an entry of another term was applied in place of.
+    /// Entries from this index on were replaced here. The outcome of proposals there is *unknown*:
+    /// another node may still hold one, lead later and commit it. A proposal is certainly lost only
+    /// once an entry of another term is applied at its index.
     Truncated {
-        /// The first index that is gone.
+        /// The first truncated index.
         from: LogIndex,
     },
     /// A follower needs a snapshot, because the entries it misses are compacted.
@@ -125,19 +125,19 @@ pub enum Event {
         /// The follower.
         to: NodeId,
     },
-    /// A follower has installed the snapshot and takes entries again.
+    /// A follower has installed the snapshot, and replication resumes.
     SnapshotSent {
         /// The follower.
         to: NodeId,
-        /// The index it stands at.
+        /// The snapshot's index.
         index: LogIndex,
     },
     /// This node replaced its state by a snapshot.
     SnapshotInstalled {
-        /// The index it stands at.
+        /// The snapshot's index.
         index: LogIndex,
     },
-    /// This new leader commits nothing before then: an earlier one may still have a lease.
+    /// This new leader defers commits until then, because an earlier leader may still have a lease.
     LeaseWait {
         /// By this node's clock.
         until: Instant,
@@ -148,11 +148,11 @@ pub enum Event {
         /// When that write was handed out.
         since: Instant,
     },
-    /// A peer sent something that no correct peer sends; it was dropped.
+    /// A peer sent a message that violates the protocol; it was dropped.
     Misbehaved {
         /// The peer.
         peer: NodeId,
-        /// What was wrong.
+        /// The violation.
         what: Misbehaviour,
     },
 }
@@ -160,7 +160,7 @@ pub enum Event {
 /// The reason for a role change.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RoleReason {
-    /// No leader was heard for an election timeout.
+    /// The election timeout elapsed without contact from a leader.
     ElectionTimeout,
     /// Enough voters would vote for this node.
     PreVoteWon,
@@ -174,13 +174,13 @@ pub enum RoleReason {
     LeaderFound,
     /// The leader asked this node to take over.
     TransferReceived,
-    /// A quorum wasn't heard for an election timeout.
+    /// Check-quorum failed: no quorum responded within an election timeout.
     QuorumLost,
     /// A majority didn't renew the lease in time.
     LeaseLost,
     /// This node is no longer a voter.
     Removed,
-    /// The disk didn't answer for too long.
+    /// A disk write timed out.
     DiskStalled,
 }
 
@@ -191,7 +191,7 @@ pub enum Misbehaviour {
     SecondLeader,
     /// Entries that contradict what is committed here.
     ContradictsCommitted,
-    /// A snapshot chunk whose checksum doesn't fit.
+    /// A snapshot chunk with a wrong checksum.
     ChunkChecksum,
     /// An acknowledgement of entries that were never sent.
     AcknowledgedTooMuch,

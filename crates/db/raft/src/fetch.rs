@@ -15,8 +15,8 @@ use crate::raft::Raft;
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct FetchId(pub u64);
 
-/// Asks for entries from storage. They are durable: everything written before the last
-/// [`crate::Durable`] that the core was given.
+/// A request to read entries from storage. All of them are covered by the last [`crate::Durable`]
+/// that the core received.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Fetch {
     /// Names it in the answer.

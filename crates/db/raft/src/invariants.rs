@@ -10,11 +10,11 @@ use crate::policy::LeasePolicy;
 use crate::raft::{Raft, Role};
 
 impl Raft {
-    /// Panics if this node's state contradicts itself; for tests and simulations.
+    /// Checks this node's invariants; for tests and simulations.
     ///
     /// # Panics
     ///
-    /// When it does: that is a bug here, or a driver that broke the contract.
+    /// If one is violated: a bug here, or a driver that broke the contract.
     pub fn check_invariants(&self) {
         self.log.check_invariants();
         self.persister.check_invariants(&self.log);

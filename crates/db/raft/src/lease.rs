@@ -110,10 +110,10 @@ impl Raft {
         self.config.election_timeout_min
     }
 
-    /// Until when this leader may answer reads by itself; `None` without a lease.
+    /// The expiry of this leader's lease; `None` without one.
     ///
-    /// May be in the past: compare it with the clock *after* the state machine was
-    /// looked at, or while holding it still (trap 12).
+    /// It may be in the past. Compare it with the clock *after* reading the state machine, or while
+    /// blocking its updates (trap 12).
     #[must_use]
     pub fn lease_until(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else {
@@ -122,7 +122,7 @@ impl Raft {
         (leader.lease_until > Instant::EPOCH).then_some(leader.lease_until)
     }
 
-    /// Whether a linearizable read may be served at `now` from what is applied here.
+    /// Whether a linearizable read may be served at `now` from the locally applied state.
     #[must_use]
     pub fn readable_now(&self, now: Instant) -> bool {
         self.lease_until().is_some_and(|until| now < until)
@@ -267,8 +267,8 @@ impl Raft {
         self.memberships.current().lease
     }
 
-    /// This node's clock leapt, stood still or was changed: nothing measured with it until
-    /// now is worth anything. To be called before any other input that comes after it.
+    /// Reports that this node's clock jumped, paused or was replaced, which invalidates all earlier
+    /// readings. Call it before any later input.
     ///
     /// The lease is dropped and regained in the normal way. Any wait for old leases restarts.
     pub fn on_clock_disrupted(&mut self, now: Instant) {

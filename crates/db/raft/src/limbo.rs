@@ -16,12 +16,13 @@ use crate::entry::Payload;
 use crate::planted::planted;
 use crate::raft::Raft;
 
-/// A new leader may serve reads of what is not in limbo, from exactly the committed state.
+/// A new leader's permission to serve reads of keys that are not in limbo, from exactly the
+/// committed state.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Inherited {
-    /// By this node's clock, to be compared after the state was looked at.
+    /// The expiry on this node's clock. Compare it after reading the state.
     pub until: Instant,
-    /// The state to serve from stands here or later; the limbo begins after it.
+    /// The minimum applied index for such reads; the limbo begins after it.
     pub committed: LogIndex,
     /// The end of the limbo: the last entry of an earlier term.
     pub through: LogIndex,
@@ -49,7 +50,7 @@ impl LimboIndex {
         }
     }
 
-    /// An entry touches every key from `start` on, up to but without `end`.
+    /// Records that an entry touches all keys from `start` (inclusive) to `end` (exclusive).
     pub fn add_range(&mut self, start: Bytes, end: Option<Bytes>) {
         if self.ranges.len() >= KEYS_MAX {
             self.add_everything();
@@ -76,7 +77,7 @@ impl LimboIndex {
             })
     }
 
-    /// Whether a read of all keys from `start` on, up to but without `end`, must wait.
+    /// Whether a read of the keys from `start` (inclusive) to `end` (exclusive) must wait.
     #[must_use]
     pub fn holds_range(&self, start: &[u8], end: Option<&[u8]>) -> bool {
         let before_end = |key: &[u8]| end.is_none_or(|end| key < end);
@@ -104,8 +105,8 @@ impl LimboIndex {
 }
 
 impl Raft {
-    /// Whether this node is a new leader that may serve reads before it has committed
-    /// anything of its own, and which it may not.
+    /// The inherited lease, if this node is a new leader that may serve reads before it has
+    /// committed an entry of its term.
     #[must_use]
     pub fn inherited(&self) -> Option<Inherited> {
         let leader = self.leading()?;
@@ -117,17 +118,17 @@ impl Raft {
         })
     }
 
-    /// Whether an inherited read may be served at `now` from what is applied here.
+    /// Whether an inherited read may be served at `now` from the locally applied state.
     #[must_use]
     pub fn inherited_now(&self, now: Instant) -> Option<Inherited> {
         self.inherited()
             .filter(|inherited| now < inherited.until && self.applied >= inherited.committed)
     }
 
-    /// The keys in limbo, by the driver's knowledge of its commands.
+    /// The keys in limbo, as the driver decodes them from its commands.
     ///
-    /// To be made once for each time that [`Self::inherited`] becomes `Some`. An entry whose
-    /// bytes are no longer in memory may touch anything.
+    /// Build it once each time that [`Self::inherited`] becomes `Some`. An entry whose bytes are no
+    /// longer in memory may touch anything.
     #[must_use]
     pub fn limbo_index(
         &self,

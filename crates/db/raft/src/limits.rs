@@ -9,7 +9,7 @@ use core::time::Duration;
 /// and quorums are computed on the stack, which is only right for small groups.
 pub const MEMBERS_MAX: usize = 32;
 
-/// Bytes of a zone's name, so that one byte holds their number.
+/// The limit on a zone name's length, which is encoded in one byte.
 pub const ZONE_BYTES_MAX: usize = 32;
 
 /// Bytes of one entry's payload that no configuration may exceed, so that a length
@@ -22,8 +22,8 @@ pub const SNAPSHOT_CHUNK_BYTES_LIMIT: usize = 64 << 20;
 /// Reads that wait for a quorum round at one node. Each costs some 32 bytes.
 pub const READS_PENDING_MAX: usize = 1 << 16;
 
-/// Rounds of heartbeats whose send time the leader remembers. A reply to an older
-/// round counts for nothing, which only delays a lease.
+/// Rounds of heartbeats whose send time the leader remembers. A reply to an older round is ignored,
+/// which only delays a lease.
 pub const ROUNDS_REMEMBERED_MAX: usize = 64;
 
 /// The limit on batches of forwarded reads that a follower has in flight, and that a leader keeps
@@ -33,14 +33,14 @@ pub const FORWARDED_BATCHES_MAX: usize = 64;
 /// The largest configurable clock drift, in parts per million: 20 %.
 pub const DRIFT_PPM_MAX: u32 = 200_000;
 
-/// The shortest lease a group may have: below it, renewals are all there is.
+/// The shortest lease of a group. A shorter one would be renewed constantly.
 pub const LEASE_MIN: Duration = Duration::from_millis(10);
 
 /// The longest lease of a group. Writes can be unavailable for this long after a crash.
 pub const LEASE_MAX: Duration = Duration::from_secs(60);
 
-/// A leader renews a lease in the log when this part of it has passed since its newest
-/// entry: late enough to cost little, early enough for two round trips.
+/// A leader renews a lease in the log when this fraction of it has passed since its newest entry:
+/// late enough to cost little, early enough for two round trips.
 pub const LEASE_RENEWAL_PART: u32 = 3;
 
 /// Entries whose time a leader remembers until they are committed. Beyond that the lease is

@@ -94,7 +94,7 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// When the change makes no sense for these members; nothing happened.
+    /// If the change is invalid for this membership.
     pub fn apply(&self, change: &MembershipChange) -> Result<Self, ChangeError> {
         if let MembershipChange::Zones(change) = change {
             return self.with_zone_change(change);
@@ -167,28 +167,28 @@ impl Membership {
 /// A wish to change the members.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum MembershipChange {
-    /// Send entries to a new node; it gets no vote yet.
+    /// Add a non-voting member.
     AddLearner(NodeId),
-    /// Give a learner that has caught up a vote.
+    /// Promote a learner that has caught up to voter.
     Promote(NodeId),
-    /// Take a voter's vote, and go on sending it entries.
+    /// Demote a voter to learner.
     Demote(NodeId),
     /// Take a node out altogether.
     Remove(NodeId),
-    /// Put these members in place, in one joint step.
+    /// Replace the membership, in one joint step.
     Replace {
         /// The voters.
         voters: BTreeSet<NodeId>,
         /// The learners.
         learners: BTreeSet<NodeId>,
     },
-    /// Serve reads another way from now on; the members stay.
+    /// Change the lease policy; the members stay.
     Lease(LeasePolicy),
     /// Changes the zone settings. The members, and any change in progress, stay as they are.
     Zones(ZoneChange),
 }
 
-/// Why a change makes no sense for the members there are.
+/// Why a change is invalid for the current membership.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ChangeError {
     /// It is a member already.
@@ -232,18 +232,18 @@ pub enum ChangeError {
     /// Nothing would change.
     #[error("nothing would change")]
     Unchanged,
-    /// Nothing could ever be committed.
+    /// The voters would span too few zones to commit anything.
     #[error("a commit can't span {commit} zones: the voters are in {found}")]
     TooFewZones {
-        /// In how many zones the voters would be.
+        /// The number of zones that the voters would span.
         found: usize,
-        /// How many a commit would have to span.
+        /// The number of zones that a commit must span.
         commit: u8,
     },
     /// An order that is none.
     #[error("each zone stands once in the order of preferred zones, {MEMBERS_MAX} at most")]
     Preference,
-    /// A lease that no group should have.
+    /// The lease policy is invalid.
     #[error(transparent)]
     Lease(#[from] LeasePolicyError),
 }

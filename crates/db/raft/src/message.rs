@@ -27,9 +27,9 @@ pub struct Envelope {
 /// Distinguishes a member's successive memberships in the group.
 ///
 /// A node that was removed and added again within one term must not be credited with
-/// acknowledgements of its former stay (trap 6). The session is the index of the
-/// membership entry that added it (or of the leader's first entry), which no leader
-/// of that term uses twice.
+/// acknowledgements from its earlier membership (trap 6). The session is the index of the
+/// membership entry that added it (or of the leader's first entry), which no leader of that term
+/// uses twice.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Session(pub u64);
 
@@ -43,7 +43,7 @@ pub struct Round(pub u64);
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct SnapshotId(pub u64);
 
-/// Everything members say to each other.
+/// A message between members.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum Message {
@@ -53,27 +53,27 @@ pub enum Message {
     RequestPreVoteReply(RequestPreVoteReply) = 2,
     /// "Vote for me."
     RequestVote(RequestVote) = 3,
-    /// The answer; a granted vote is a promise.
+    /// The reply; a granted vote must be durable first.
     RequestVoteReply(RequestVoteReply) = 4,
-    /// Entries, a heartbeat, or news of the commit index.
+    /// Entries, a heartbeat, or an update of the commit index.
     AppendEntries(AppendEntries) = 5,
-    /// The answer; an acceptance is a promise.
+    /// The reply; accepted entries must be durable first.
     AppendEntriesReply(AppendEntriesReply) = 6,
     /// A chunk of a snapshot.
     InstallSnapshot(InstallSnapshot) = 7,
-    /// The answer; an installation is a promise.
+    /// The reply; an installation must be durable first.
     InstallSnapshotReply(InstallSnapshotReply) = 8,
-    /// "Campaign now: I hand over to you."
+    /// A leadership transfer: the receiver campaigns immediately.
     TimeoutNow(TimeoutNow) = 9,
-    /// "From which index on may I serve reads?"
+    /// A follower's request for a read index.
     ReadIndex(ReadIndex) = 10,
     /// The answer.
     ReadIndexReply(ReadIndexReply) = 11,
-    /// "You need a snapshot, and that member is near you."
+    /// Directs a follower to fetch a snapshot from a nearby member.
     SnapshotOffer(SnapshotOffer) = 12,
-    /// "Send me a chunk of a snapshot."
+    /// A request for a snapshot chunk.
     PullSnapshot(PullSnapshot) = 13,
-    /// That chunk.
+    /// The requested snapshot chunk.
     SnapshotPiece(SnapshotPiece) = 14,
 }
 
@@ -91,8 +91,8 @@ pub struct RequestPreVote {
 /// Answers a [`RequestPreVote`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RequestPreVoteReply {
-    /// The term asked for if granted, else the voter's own (trap 9a: a refusal must
-    /// teach a newer term).
+    /// The term asked for if granted, else the voter's own (trap 9a: a refusal must convey a newer
+    /// term).
     pub term: Term,
     /// Whether the vote would be given.
     pub granted: bool,
@@ -107,7 +107,7 @@ pub struct RequestVote {
     pub last_index: LogIndex,
     /// The term of that entry.
     pub last_term: Term,
-    /// The old leader's permission to campaign although it was heard just now.
+    /// The old leader's permission to campaign although it is alive.
     pub transfer: Option<TransferTicket>,
     /// The sender's knowledge of leases, and the lease that it would claim.
     pub lease: LeaseClaim,
@@ -137,12 +137,12 @@ pub struct RequestVoteReply {
 
 /// A leader's permission to override the promise not to vote while it is alive.
 ///
-/// The leader may take it back: heartbeats say up to which number tickets are revoked,
-/// and a voter that acknowledged such a heartbeat no longer honours them. That is what
-/// makes it safe to regain a lease after a transfer that failed (trap 13).
+/// The leader may revoke it: heartbeats carry the highest revoked ticket number, and a voter that
+/// acknowledged such a heartbeat no longer honours them. That is what makes it safe to regain a
+/// lease after a transfer that failed (trap 13).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TransferTicket {
-    /// The term of the leader that hands over.
+    /// The term of the transferring leader.
     pub term: Term,
     /// The attempt's number, from 1.
     pub number: u32,
@@ -156,19 +156,18 @@ pub struct LeaseGrant {
     /// The time, from sending, for which the leader relies on the receiver. Zero unless leases are
     /// waited out and one can be acquired.
     pub duration: Duration,
-    /// A true time by which the last entry of the sender's log was appended; zero if it can't
-    /// tell.
+    /// A true time by which the last entry of the sender's log was appended; zero if unknown.
     pub appended_by: u64,
 }
 
-/// Entries, a heartbeat (no entries), or news of the commit index (likewise).
+/// Entries or, without any, a heartbeat or an update of the commit index.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct AppendEntries {
     /// The leader's term.
     pub term: Term,
     /// The follower's membership session.
     pub session: Session,
-    /// The entry before the first one here; zero means "nothing claimed".
+    /// The index that precedes the entries; zero skips the consistency check.
     pub prev_index: LogIndex,
     /// The term of that entry.
     pub prev_term: Term,
@@ -196,31 +195,31 @@ pub struct AppendEntriesReply {
     /// For how long after receipt the follower refuses to vote for others: the leader
     /// needn't assume that all nodes are configured alike (trap 15).
     pub promise: Duration,
-    /// The follower's disk is in no state to lead with.
+    /// The follower's disk is unfit for a leader.
     pub unfit: bool,
     /// Whether the entries fit.
     pub outcome: AppendOutcome,
 }
 
-/// Whether entries fit onto a follower's log.
+/// The result of a follower's log consistency check.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum AppendOutcome {
-    /// They did.
+    /// The entries were accepted.
     Accepted {
-        /// The follower's log equals the leader's through here, durably.
+        /// The last durable index that matches the leader's log.
         matched: LogIndex,
-        /// The same in memory; what lies between is being written.
+        /// The last matching index in memory; the entries after `matched` are being written.
         received: LogIndex,
     },
     /// The entry before them is missing or of another term.
     Rejected {
-        /// `prev_index` of the request, to tell a late reply.
+        /// `prev_index` of the request, to detect a stale reply.
         prev_index: LogIndex,
-        /// The best place where the logs may agree: the follower's last index, not
-        /// after `prev_index`, whose term isn't newer than `prev_term` ...
+        /// The conflict hint: the follower's last index, up to `prev_index`, whose term is not
+        /// newer than `prev_term`.
         hint_index: LogIndex,
-        /// ... and that term. The leader skips its own newer terms in turn, so that
-        /// each round trip passes a whole term, not an entry.
+        /// The term at `hint_index`. The leader skips its own newer terms in turn, so that each
+        /// round trip passes a whole term, not an entry.
         hint_term: Term,
     },
 }
@@ -272,14 +271,14 @@ pub struct InstallSnapshotReply {
 /// A follower's progress with a snapshot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SnapshotOutcome {
-    /// It holds the first `offset` bytes: go on from there.
+    /// The follower has the first `offset` bytes; the leader continues from there.
     Received {
         /// Bytes held.
         offset: u64,
     },
-    /// Its log equals the leader's through here, durably; no more is needed.
+    /// The follower's log durably matches the leader's through `index`; the transfer is complete.
     Installed {
-        /// That index.
+        /// The last matching index.
         index: LogIndex,
     },
 }
@@ -293,11 +292,11 @@ pub struct SnapshotOffer {
     pub session: Session,
     /// The member to fetch from.
     pub source: NodeId,
-    /// A snapshot of a state before this index is of no use.
+    /// The minimum index of a usable snapshot.
     pub floor: LogIndex,
 }
 
-/// Asks a member that doesn't lead for a chunk of a snapshot.
+/// Requests a snapshot chunk from a member other than the leader.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PullSnapshot {
     /// The sender's term.
@@ -306,11 +305,11 @@ pub struct PullSnapshot {
     pub snapshot: Option<SnapshotId>,
     /// The chunk's offset.
     pub offset: u64,
-    /// A snapshot of a state before this index is of no use.
+    /// The minimum index of a usable snapshot.
     pub floor: LogIndex,
 }
 
-/// Answers a [`PullSnapshot`]. It promises nothing and says nothing about who leads.
+/// Answers a [`PullSnapshot`]. It acknowledges nothing and implies nothing about the leader.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SnapshotPiece {
     /// The sender's term.
@@ -341,12 +340,12 @@ pub struct TimeoutNow {
     pub void_at: LogIndex,
 }
 
-/// Asks the leader for an index from which on a batch of reads may be served.
+/// Asks the leader for the read index of a batch of reads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ReadIndex {
     /// The follower's term.
     pub term: Term,
-    /// Names the batch; never used again by this node.
+    /// The batch's id, which this node never reuses.
     pub batch: u64,
 }
 
@@ -357,7 +356,8 @@ pub struct ReadIndexReply {
     pub term: Term,
     /// As in the request.
     pub batch: u64,
-    /// The index; `None` if this node can't say, for instance because it doesn't lead.
+    /// The read index; `None` if this node cannot provide one, for instance because it is not the
+    /// leader.
     pub index: Option<LogIndex>,
 }
 

@@ -30,11 +30,11 @@ pub struct NodeHeartbeat(
 );
 
 impl NodeHeartbeat {
-    /// Reads what [`Self::bytes`] gave.
+    /// Decodes the result of [`Self::bytes`].
     ///
     /// # Errors
     ///
-    /// When they end in the middle of something.
+    /// If the bytes are truncated.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         if bytes.len() % (2 * WORD_BYTES) != WORD_BYTES {
             return Err(DecodeError::Truncated);
@@ -93,7 +93,7 @@ pub struct NodeHeartbeats {
 }
 
 impl NodeHeartbeats {
-    /// `life` must differ from start to start.
+    /// `life` is an incarnation number, which must differ on every start.
     #[must_use]
     pub const fn new(config: &Config, now: Instant, life: u64) -> Self {
         Self {
@@ -118,7 +118,7 @@ impl NodeHeartbeats {
         }
     }
 
-    /// A group isn't driven any more.
+    /// Removes a group that is no longer driven.
     pub fn forget(&mut self, group: GroupId) {
         if self.quiesced.remove(&group).is_some() {
             self.own = None;

@@ -45,15 +45,14 @@ impl Persist {
         self.hard_state
     }
 
-    /// Set when a snapshot replaced the log: *everything* in the log is dropped, and
-    /// it begins after this.
+    /// The new log base, if a snapshot replaced the log: *all* entries are dropped.
     #[must_use]
     pub const fn base(&self) -> Option<&LogBase> {
         self.base.as_ref()
     }
 
-    /// The entries to append, after `base`. When the first one's index isn't beyond
-    /// the end of the log, the log is cut there first.
+    /// The entries to append, after `base`. If the log already has the first one's index, it is
+    /// truncated there first.
     #[must_use]
     pub fn entries(&self) -> &[Entry] {
         &self.entries
@@ -65,9 +64,9 @@ impl Persist {
         self.entries.clone()
     }
 
-    /// States that all of this is on disk and will be found there after a crash.
+    /// Declares the write durable.
     ///
-    /// To be called by storage after `fdatasync` (or what stands for it) returned.
+    /// Storage calls this after `fdatasync` or its equivalent has returned.
     #[must_use = "the core waits for it"]
     pub fn into_durable(self) -> Durable {
         Durable {

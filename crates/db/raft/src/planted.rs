@@ -34,11 +34,11 @@ pub enum PlantedBug {
     ForgottenVote,
     /// Votes of learners count.
     LearnerCounted,
-    /// Entries are appended without a look at the one before them.
+    /// Entries are appended without the log consistency check.
     NoPrevCheck,
     /// Entries that contradict the leader's stay.
     ConflictKept,
-    /// A heartbeat commits what was never compared with the leader's log.
+    /// A heartbeat commits entries that were never matched against the leader's log.
     HeartbeatCommitsUnmatched,
     /// Members may be changed before the leader committed an entry of its term.
     ChangeBeforeOwnTerm,
@@ -46,7 +46,7 @@ pub enum PlantedBug {
     TwoChangesAtOnce,
     /// A joint configuration decides with its new half only.
     JointNeedsOneSide,
-    /// Acknowledgements of a member's former stay count.
+    /// Acknowledgements from a member's earlier membership count.
     StaleSession,
     /// A snapshot replaces newer state.
     SnapshotOverNewer,
@@ -60,7 +60,7 @@ pub enum PlantedBug {
     CommitNotDeferred,
     /// A new leader serves inherited reads of keys in limbo, too.
     LimboIgnored,
-    /// Inherited reads are served for as long, counted from the election's end.
+    /// The period of inherited reads is counted from the end of the election.
     InheritedFromElection,
     /// Only the last leader's lease is remembered, also when it never got one.
     OldLeaseOneDeep,
@@ -68,7 +68,7 @@ pub enum PlantedBug {
     OldLeaseForgotten,
     /// Every node has a lease length of its own.
     MixedLeaseLengths,
-    /// A successor trusts that a lease was given up although the log went on since.
+    /// A successor trusts that a lease was released although the log has grown since.
     VoidLeaseAnywhere,
     /// The core is not told that its clock jumped.
     ClockJumpUnnoticed,

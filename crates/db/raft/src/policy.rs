@@ -24,23 +24,23 @@ pub enum LeasePolicy {
     Promised,
     /// No lease: each batch of reads costs a round of heartbeats. Needs no clock.
     Off,
-    /// Heartbeats carry the lease. Voters tell candidates what they know of old leases, and a
-    /// new leader neither serves nor takes writes until those are over.
+    /// Heartbeats carry the lease. Voters report old leases to candidates, and a new leader serves
+    /// neither reads nor writes until they expire.
     WaitOut(Lease),
-    /// The log is the lease: a leader serves for as long after it appended its newest
-    /// committed entry. A new leader takes writes at once, commits them when the old lease
-    /// is over, and until then serves reads of keys that nothing undecided touches.
+    /// The log is the lease: it runs from when the leader appended its newest committed entry. A
+    /// new leader accepts writes immediately and commits them when the old lease expires. Until
+    /// then it serves reads of keys that no entry in limbo touches.
     Log(Lease, LeaseClock),
 }
 
 /// The clock that measures a lease in the log.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum LeaseClock {
-    /// Each node's own clock, which runs at about the right rate.
+    /// Each node's local clock, with bounded drift.
     #[default]
     Drift,
-    /// In addition, the true time within known bounds ([`crate::Raft::on_true_time`]): a
-    /// successor waits for what is really left. Without bounds there is no lease.
+    /// In addition, the true time within known bounds ([`crate::Raft::on_true_time`]): a successor
+    /// waits only for the lease's true remainder. Without bounds there is no lease.
     Interval,
 }
 
@@ -49,7 +49,7 @@ impl LeasePolicy {
     ///
     /// # Errors
     ///
-    /// A policy that no group should have.
+    /// If either is out of range.
     pub fn validate(self) -> Result<(), LeasePolicyError> {
         let Some(lease) = self.lease() else {
             return Ok(());

@@ -17,15 +17,15 @@ use crate::message::{Round, Session, SnapshotId};
 /// The replication state of a follower.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum ProgressState {
-    /// One message at a time, to find where the logs agree.
+    /// One message at a time, to find where the logs match.
     Probe,
-    /// A stream of messages, without waiting for each answer.
+    /// Pipelined messages, without waiting for each reply.
     Replicate,
-    /// The entries it misses are gone: it gets a snapshot.
+    /// The entries that it needs are compacted, so it gets a snapshot.
     Snapshot,
 }
 
-/// One follower as its leader sees it, for a person to look at.
+/// A follower's replication progress, for monitoring.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PeerProgress {
     /// The follower.
@@ -34,17 +34,17 @@ pub struct PeerProgress {
     pub voter: bool,
     /// Its stay in the group.
     pub session: Session,
-    /// Its log equals the leader's through here, durably.
+    /// The last durable index that matches the leader's log.
     pub matched: LogIndex,
     /// The next entry to send.
     pub next: LogIndex,
     /// Its replication state.
     pub state: ProgressState,
-    /// Entries of the leader that it isn't known to have.
+    /// The number of the leader's entries that it has not acknowledged.
     pub lag: u64,
-    /// When it was last heard.
+    /// The time of its last message.
     pub last_heard: Instant,
-    /// It says that its disk is in no state to lead with.
+    /// It reports that its disk is unfit for a leader.
     pub unfit: bool,
 }
 

@@ -16,7 +16,7 @@ use crate::raft::Proposed;
 pub enum Fate<W> {
     /// This is its entry.
     Committed(W),
-    /// This is another entry, so it never will be executed.
+    /// Another entry was committed at its index, so it will never be executed.
     Displaced(W),
 }
 
@@ -38,7 +38,8 @@ impl<W> Default for Proposals<W> {
 }
 
 impl<W> Proposals<W> {
-    /// Notes a proposal. Those of an earlier term at its place or behind aren't in this log any more.
+    /// Records a proposal. Earlier terms' proposals at or after its index are no longer in this
+    /// log.
     pub fn push(&mut self, proposed: Proposed, waiter: W) {
         self.give_up_from(proposed.index);
         self.waiting.push_back((proposed, waiter));
@@ -57,7 +58,8 @@ impl<W> Proposals<W> {
         })
     }
 
-    /// See [`crate::Event::Truncated`]. What stands at `from` is known once that is applied; behind it nothing may come for long.
+    /// See [`crate::Event::Truncated`]. The outcome at `from` is known once that index is applied;
+    /// later indexes may stay empty for long.
     pub fn on_truncated(&mut self, from: LogIndex) {
         self.give_up_from(from.next());
     }
@@ -69,7 +71,7 @@ impl<W> Proposals<W> {
         }
     }
 
-    /// Gives up on the oldest for as long as they have waited enough.
+    /// Abandons the oldest proposals while `is_over` holds for them.
     pub fn give_up_while(&mut self, is_over: impl Fn(&W) -> bool) {
         while let Some((_, waiter)) = self.waiting.pop_front_if(|(_, waiter)| is_over(waiter)) {
             self.unknown.push_back(waiter);

@@ -29,19 +29,19 @@ use crate::raft::{Raft, Role};
 pub enum LivenessEvent {
     /// The group's leader is alive and quiesced.
     Vouched {
-        /// Who leads.
+        /// The leader.
         leader: NodeId,
         /// In which term.
         term: Term,
     },
-    /// Its node heartbeat no longer says so.
+    /// The leader's node heartbeat no longer covers the group.
     Lapsed {
-        /// Who did.
+        /// The leader.
         leader: NodeId,
-        /// When that node was last heard.
+        /// The time of that node's last heartbeat.
         heard: Instant,
     },
-    /// A node has fallen silent, has started again, or is heard again.
+    /// A node has timed out, restarted, or become reachable again.
     Changed(NodeId),
 }
 
@@ -100,7 +100,7 @@ impl Raft {
         self.refresh_lease();
     }
 
-    /// This member's node has news of another one.
+    /// Handles a liveness event about another node.
     pub fn on_liveness_event(&mut self, now: Instant, event: LivenessEvent) {
         self.now = self.now.max(now);
         match event {

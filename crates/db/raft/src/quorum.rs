@@ -13,8 +13,8 @@ use crate::limits::MEMBERS_MAX;
 use crate::membership::Membership;
 use crate::zones::Zone;
 
-/// The highest value reached by a majority of `values`; the highest there is for none,
-/// because an absent half of a joint configuration has no objection.
+/// The highest value reached by a majority of `values`. For no values it is the maximum, so that
+/// the absent half of a joint configuration imposes no constraint.
 pub fn majority_value(values: impl Iterator<Item = u64>) -> u64 {
     let mut sorted = [0_u64; MEMBERS_MAX];
     let mut count = 0;
@@ -78,9 +78,9 @@ pub fn majority_value_naive(values: &[u64]) -> u64 {
 /// The state of an election.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Tally {
-    /// A quorum said yes.
+    /// A quorum granted its vote.
     Won,
-    /// No quorum can say yes any more.
+    /// A quorum is no longer possible.
     Lost,
     /// Neither yet.
     Open,

@@ -95,14 +95,14 @@ pub(crate) enum Role {
 }
 
 impl Raft {
-    /// Starts a node from what its storage kept.
+    /// Starts a node from its restored state.
     ///
-    /// `seed` must differ from start to start, or questions of this life might be
-    /// mistaken for those of the last.
+    /// `seed` must differ from start to start, or requests might be mistaken for those of the
+    /// previous incarnation.
     ///
     /// # Panics
     ///
-    /// When `restored` contradicts itself.
+    /// When `restored` is inconsistent.
     #[must_use]
     pub fn new(
         config: Valid<Config>,
@@ -179,10 +179,11 @@ impl Raft {
         raft
     }
 
-    /// Records where this node's earlier log of this group ended, which it discarded when it left.
+    /// Records the end of the log that this node discarded when it last left the group.
     ///
-    /// It goes on voting as if it still had it. Who left and came back with nothing would else vote for a candidate that
-    /// missed both, and several of them could make it lead although it lacks committed entries.
+    /// The node keeps voting as if it still had that log. Otherwise members that rejoined with
+    /// empty logs could elect a candidate that missed their removal and return, and lacks committed
+    /// entries.
     pub fn remember_end(&mut self, last_term: Term, last_index: LogIndex) {
         self.given_up = self.given_up.max((last_term, last_index));
     }
@@ -223,7 +224,7 @@ impl Raft {
         }
     }
 
-    /// The moment of [`Self::poll_timeout`] has come; calls at other times do nothing.
+    /// Fires the timers that are due; see [`Self::poll_timeout`]. Early calls do nothing.
     pub fn on_timeout(&mut self, now: Instant) {
         self.advance_clock(now);
         self.check_disk();
@@ -239,11 +240,11 @@ impl Raft {
         }
     }
 
-    /// A disk write is done. Completions come in the order of the writes.
+    /// Handles a completed disk write.
     ///
     /// # Panics
     ///
-    /// When they don't.
+    /// If completions are not in the order of the writes.
     #[expect(clippy::needless_pass_by_value, reason = "a completion is used up")]
     pub fn on_persisted(&mut self, now: Instant, durable: Durable) {
         self.advance_clock(now);
@@ -261,7 +262,7 @@ impl Raft {
     ///
     /// # Panics
     ///
-    /// When that was never handed out.
+    /// If that entry was never returned for applying.
     pub fn on_applied(&mut self, index: LogIndex) {
         assert!(
             index <= self.handed,
@@ -273,11 +274,11 @@ impl Raft {
         }
     }
 
-    /// Appends bytes to the log, if this node leads.
+    /// Appends a proposal to the log, if this node leads.
     ///
     /// # Errors
     ///
-    /// When it isn't taken, which means that it certainly never will be executed.
+    /// If the proposal is rejected, in which case it will never be executed.
     pub fn propose(&mut self, now: Instant, data: Bytes) -> Result<Proposed, ProposeError> {
         self.stir(now);
         let hint = self.leader();
@@ -417,7 +418,7 @@ impl Raft {
         self.log.term_at(index)
     }
 
-    /// An entry whose body is in memory, for looking at.
+    /// The entry at an index, if it is cached in memory.
     #[must_use]
     pub fn cached_entry(&self, index: LogIndex) -> Option<&Entry> {
         self.log.cached(index)

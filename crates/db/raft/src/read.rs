@@ -107,12 +107,12 @@ impl Readers {
 }
 
 impl Raft {
-    /// Asks for a linearizable read; on a follower the leader is asked. The answer is
-    /// [`Event::ReadReady`] or [`Event::ReadFailed`].
+    /// Requests a linearizable read by ReadIndex; a follower forwards the request to its leader.
+    /// The result is [`Event::ReadReady`] or [`Event::ReadFailed`].
     ///
     /// # Errors
     ///
-    /// When no answer can be expected.
+    /// If no result can be expected.
     pub fn read_index(&mut self, now: Instant, token: ReadToken) -> Result<(), ReadError> {
         self.stir(now);
         let Some(leader) = self.leader() else {

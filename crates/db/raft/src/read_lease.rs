@@ -120,7 +120,7 @@ impl ReadLeases {
 
 impl Raft {
     /// Sets whether this member asks for read leases while it follows under [`LeasePolicy::Log`].
-    /// One that stops asking returns its lease. Safety does not depend on what others are told.
+    /// One that stops asking returns its lease. Safety does not depend on other members' settings.
     ///
     /// The driver must then exchange [`ReadLeaseMessage`]s, and publish [`Self::read_lease`], with
     /// the keys of all unapplied entries, before it transmits any message.

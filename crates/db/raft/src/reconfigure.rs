@@ -23,13 +23,12 @@ use crate::progress::{Flow, Peer, Seat};
 use crate::raft::{Proposed, Raft, Role};
 
 impl Raft {
-    /// Starts a change of members, if this node leads. A change of voters is through when
-    /// a second entry, appended by the leader itself, is committed: see
-    /// [`Event::MembershipCommitted`].
+    /// Starts a membership change, if this node leads. A change of voters completes when a second
+    /// entry, appended by the leader itself, is committed: see [`Event::MembershipCommitted`].
     ///
     /// # Errors
     ///
-    /// When the change isn't allowed now, or never. Nothing happened.
+    /// If the change is invalid or not allowed now. Nothing is appended.
     pub fn propose_membership(
         &mut self,
         now: Instant,

@@ -25,51 +25,50 @@ use crate::raft::{Raft, Role};
 /// A snapshot action for the driver.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum SnapshotAction {
-    /// At the sender: read a piece and answer with
-    /// [`crate::Raft::on_snapshot_chunk_read`] or `on_snapshot_failed`.
+    /// At the sender: read a chunk and answer with [`crate::Raft::on_snapshot_chunk_read`] or
+    /// `on_snapshot_failed`.
     ReadChunk {
         /// The follower it is for.
         to: NodeId,
-        /// Which snapshot; `None`: take one (or choose a recent one) at an applied
-        /// index not before [`crate::Raft::base`], and say which it is in the answer.
+        /// Which snapshot; `None`: take one (or choose a recent one) at an applied index not before
+        /// [`crate::Raft::base`], and return its id.
         snapshot: Option<SnapshotId>,
-        /// Where the piece begins.
+        /// The chunk's offset.
         offset: u64,
         /// How long it may be.
         bytes_max: usize,
-        /// A snapshot of a state before this index is of no use.
+        /// The minimum index of a usable snapshot.
         floor: LogIndex,
     },
-    /// At the sender: this follower needs no more of that snapshot.
+    /// At the sender: this follower no longer needs that snapshot.
     Release {
         /// The follower.
         to: NodeId,
         /// The snapshot.
         snapshot: SnapshotId,
     },
-    /// At the receiver: write the piece at its offset (offset 0 begins a new file), and
-    /// answer with [`crate::Raft::on_snapshot_chunk_stored`] or `on_snapshot_failed`.
+    /// At the receiver: write the chunk at its offset (offset 0 begins a new file), and answer with
+    /// [`crate::Raft::on_snapshot_chunk_stored`] or `on_snapshot_failed`.
     StoreChunk {
         /// The sender.
         from: NodeId,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// Where the piece begins.
+        /// The chunk's offset.
         offset: u64,
-        /// The piece.
+        /// The chunk.
         data: Bytes,
     },
-    /// At the receiver: all pieces are stored. Replace the state machine's state,
-    /// durably and atomically, and keep `base` with it; then call
-    /// [`crate::Raft::on_snapshot_installed`] or `on_snapshot_failed`. Until then no
-    /// committed entries are handed out.
+    /// At the receiver: all chunks are stored. Replace the state machine's state, durably and
+    /// atomically, and keep `base` with it; then call [`crate::Raft::on_snapshot_installed`] or
+    /// `on_snapshot_failed`. Until then no committed entries are handed out.
     Install {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// What it stands for.
+        /// The snapshot's log position and membership.
         base: LogBase,
     },
-    /// At the receiver: forget the pieces.
+    /// At the receiver: discard the stored chunks.
     Discard {
         /// The snapshot.
         snapshot: SnapshotId,
@@ -79,16 +78,16 @@ pub enum SnapshotAction {
 /// The answer to [`SnapshotAction::ReadChunk`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ChunkRead {
-    /// The follower, as asked.
+    /// The follower, as in the request.
     pub to: NodeId,
     /// The snapshot, as asked or chosen. Ids of one node never repeat, not even after
     /// a restart, unless the bytes are the same.
     pub snapshot: SnapshotId,
     /// The applied index the snapshot was taken at.
     pub index: LogIndex,
-    /// The offset, as asked.
+    /// The offset, as in the request.
     pub offset: u64,
-    /// The piece.
+    /// The chunk.
     pub data: Bytes,
     /// Whether it is the last one.
     pub done: bool,
@@ -102,7 +101,7 @@ pub enum SnapshotFailure {
         /// The follower.
         to: NodeId,
     },
-    /// Storing or installing; everything received is forgotten.
+    /// Storing or installing; all received chunks are discarded.
     Receive {
         /// The snapshot.
         snapshot: SnapshotId,
@@ -487,7 +486,7 @@ impl Raft {
         }
     }
 
-    /// The answer to [`SnapshotAction::Install`]: the state machine stands at its base.
+    /// The answer to [`SnapshotAction::Install`]: the state machine is now at the snapshot's base.
     pub fn on_snapshot_installed(&mut self, now: Instant, snapshot: SnapshotId) {
         self.now = self.now.max(now);
         let this =
@@ -540,7 +539,7 @@ impl Raft {
         }
     }
 
-    /// The driver couldn't do what a [`SnapshotAction`] asked for.
+    /// Reports that a [`SnapshotAction`] failed.
     pub fn on_snapshot_failed(&mut self, now: Instant, failure: SnapshotFailure) {
         self.now = self.now.max(now);
         match failure {
@@ -567,11 +566,11 @@ impl Raft {
         }
     }
 
-    /// Drops the log through `through`, which the state machine holds durably.
+    /// Compacts the log through `through`, which the state machine holds durably.
     ///
-    /// Returns the log's new base, to be given to storage; `None` if nothing is gained.
-    /// Followers that still need those entries will get a snapshot: see
-    /// [`Self::progress`] before compacting.
+    /// Returns the log's new base, to be given to storage; `None` if there is nothing to compact.
+    /// Followers that still need those entries will get a snapshot: see [`Self::progress`] before
+    /// compacting.
     ///
     /// # Panics
     ///

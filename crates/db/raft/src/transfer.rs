@@ -52,12 +52,12 @@ impl Leader {
 }
 
 impl Raft {
-    /// Hands leadership over; `None` chooses the voter that lacks least among those that
-    /// were heard lately.
+    /// Starts a leadership transfer; `None` chooses the most up-to-date of the recently active
+    /// voters.
     ///
     /// # Errors
     ///
-    /// When it can't be started.
+    /// If it cannot be started.
     pub fn transfer_leadership(
         &mut self,
         now: Instant,

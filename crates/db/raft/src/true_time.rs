@@ -11,7 +11,7 @@ use stdx::Instant;
 
 use crate::limits::DRIFT_PPM_MAX;
 
-/// Bounds of the true time, in nanoseconds since any moment that all nodes agree on.
+/// Bounds of the true time, in nanoseconds since an epoch that all nodes agree on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TrueTime {
     /// Not earlier than this.

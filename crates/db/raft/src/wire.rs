@@ -67,7 +67,7 @@ pub mod payload_kind {
     pub const DATA: u8 = 3;
 }
 
-/// Why bytes aren't a message. They came from outside: drop them, count them.
+/// Why a message cannot be decoded. The driver should count and drop it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end too early.
@@ -79,10 +79,10 @@ pub enum DecodeError {
         /// The version found.
         found: u8,
     },
-    /// A number that stands for nothing.
+    /// An unknown tag.
     #[error("{found} is not a known {what}")]
     Unknown {
-        /// What it should have been.
+        /// The name of the field.
         what: &'static str,
         /// The number found.
         found: u8,
@@ -90,7 +90,7 @@ pub enum DecodeError {
     /// A length or number above its limit.
     #[error("{found} exceeds the limit of a {what}")]
     TooLarge {
-        /// What it should have been.
+        /// The name of the field.
         what: &'static str,
         /// The number found.
         found: u64,
@@ -530,7 +530,7 @@ fn decode_chunk_reply(
     })
 }
 
-/// The number that stands for a kind of payload.
+/// The tag of a payload's kind.
 #[must_use]
 pub const fn payload_kind(payload: &Payload) -> u8 {
     match payload {
@@ -540,7 +540,7 @@ pub const fn payload_kind(payload: &Payload) -> u8 {
     }
 }
 
-/// The bytes of a payload, shared where they are bytes already.
+/// A payload's encoding, without copying if it is already bytes.
 #[must_use]
 pub fn payload_bytes(payload: &Payload) -> Bytes {
     match payload {

@@ -56,17 +56,17 @@ pub struct ZoneError;
 /// The zones of a group.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Zones {
-    /// The zone of each member; who isn't here is in none.
+    /// The zone of each member that has one.
     pub homes: BTreeMap<NodeId, Zone>,
     /// The preferred zones for leaders, best first; all others rank equally, below them.
     pub preferred: Vec<Zone>,
-    /// In how many zones voters must have an entry before it is committed. Up to 1, a majority
-    /// is enough wherever it is. Voters without a zone don't count.
+    /// The number of zones whose voters must have an entry before it is committed. At 0 or 1, any
+    /// majority suffices. Voters without a zone don't count.
     pub commit: u8,
 }
 
 impl Zones {
-    /// Whether nothing is said about zones at all.
+    /// Whether no zone settings exist.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.homes.is_empty() && self.preferred.is_empty() && self.commit <= 1
@@ -78,7 +78,7 @@ impl Zones {
         self.homes.get(&id)
     }
 
-    /// In how many zones these members are.
+    /// The number of zones that these members span.
     pub fn span(&self, ids: impl IntoIterator<Item = NodeId>) -> usize {
         let zones: BTreeSet<&Zone> = ids.into_iter().filter_map(|id| self.home(id)).collect();
         zones.len()
@@ -120,11 +120,11 @@ impl Zones {
     }
 }
 
-/// A change that leaves the members, and their votes, as they are.
+/// A change of zone settings, which leaves the members and their votes unchanged.
 ///
-/// Such an entry is to elections and commits what a write is: the same nodes vote before and
-/// after. So it may be proposed at any time, also by a leader that can't commit anything, which is
-/// how an operator gets a group going again that has lost a zone it must span.
+/// Like an ordinary write, it does not change who votes. So it may be proposed at any time, even by
+/// a leader that cannot commit. This is how an operator recovers a group that has lost a zone that
+/// commits must span.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ZoneChange {
     /// A member is in this zone.
@@ -136,7 +136,7 @@ pub enum ZoneChange {
     },
     /// Leaders should be in these zones, the best first.
     Prefer(Vec<Zone>),
-    /// Entries are committed once voters in so many zones have them.
+    /// Commits must span this many zones.
     Commit(u8),
 }
 
@@ -145,7 +145,7 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// When the change makes no sense for these members; nothing happened.
+    /// If the change is invalid for this membership.
     pub fn with_zone_change(&self, change: &ZoneChange) -> Result<Self, ChangeError> {
         let zones = self.zones.changed(change, self)?;
         if zones == self.zones {

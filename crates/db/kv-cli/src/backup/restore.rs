@@ -83,7 +83,7 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What a sound backup holds.
+/// A summary of a verified backup.
 #[derive(Debug)]
 pub struct Checked {
     /// The number of records.
@@ -122,7 +122,7 @@ pub fn check(place: &Place) -> Result<Checked> {
     })
 }
 
-/// Reads a backup once more, and gives out its records in chunks.
+/// Reads a backup once more, and sends its records in chunks.
 ///
 /// # Errors
 ///

@@ -28,8 +28,8 @@ pub struct Backup {
 }
 
 impl Client {
-    /// Begins a backup: from a follower if one answers, so that the leader has its time for writes.
-    /// `stale`: it may be as old as what a node that is alone has.
+    /// Starts a backup, from a follower if one answers, to spare the leader. With `stale`, a node
+    /// may send its local state without contacting a quorum.
     ///
     /// # Errors
     ///
@@ -66,7 +66,7 @@ impl Client {
         ranked
     }
 
-    /// Sends one step of a restore until its outcome is known, or the time is over.
+    /// Sends one step of a restore, retrying until its outcome is known or the call times out.
     pub async fn restore(&self, id: u64, step: RestoreStep) -> Outcome<RestoreResponse> {
         let step = Some(step);
         let request = RestoreRequest { id, step };

@@ -32,7 +32,7 @@ pub enum CredentialsError {
     File {
         /// Which.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -86,7 +86,7 @@ impl Credentials {
     }
 }
 
-/// A connection to a service of ours, which may ask the cluster who calls.
+/// A connection to a Kontiki service that carries the caller's credentials.
 pub type Signed = InterceptedService<Channel, Signature>;
 
 /// An interceptor that adds credentials to every call.
@@ -99,7 +99,7 @@ impl Signature {
     ///
     /// # Errors
     ///
-    /// When there is a file for the password and it can't be read.
+    /// If the password file cannot be read.
     pub fn for_service(address: &str, is_encrypted: bool) -> Result<Self, CredentialsError> {
         if !is_encrypted && !is_loopback(address) {
             return Ok(Self(None));

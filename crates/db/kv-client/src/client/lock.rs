@@ -19,8 +19,8 @@ use super::{Answer, BACKOFF, Client, Failed, in_time};
 use crate::lock::{Call, Lock, LockOptions, LockService};
 
 impl Client {
-    /// The same client, whose writes all take effect only while a lock is held under this token. The
-    /// others fail, see [`Failed::is_fenced`].
+    /// A clone whose writes carry this fencing token. They fail unless the lock is still held with
+    /// it: see [`Failed::is_fenced`].
     #[must_use]
     pub fn fenced(&self, lock: impl Into<Bytes>, token: u64) -> Self {
         let lock = lock.into();
@@ -50,11 +50,12 @@ impl Client {
         }
     }
 
-    /// Takes a lock and holds it until it is released or dropped; `None` if it wasn't free in time.
+    /// Acquires a lock and holds it until it is released or dropped; `None` if it wasn't free in
+    /// time.
     ///
     /// # Errors
     ///
-    /// When no node could tell in time, or the request can't be right.
+    /// When no node answered in time, or the request is invalid.
     pub async fn lock(
         &self,
         name: impl Into<Bytes>,
@@ -67,7 +68,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// When no node could tell in time.
+    /// When no node answered in time.
     pub async fn inspect_lock(
         &self,
         name: impl Into<Bytes>,
@@ -136,17 +137,17 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// When no node could tell in time.
+    /// When no node answered in time.
     pub async fn release_lock(&self, name: impl Into<Bytes>, token: u64) -> Result<bool, Failed> {
         self.release(name.into(), Who::Token(token)).await
     }
 
-    /// Gives up whatever an owner has of a lock: the lock, or a place in its queue. Whether it was the
+    /// Releases an owner's lock, or removes the owner from its queue. Returns whether it held the
     /// lock.
     ///
     /// # Errors
     ///
-    /// When no node could tell in time.
+    /// When no node answered in time.
     pub async fn leave_lock(
         &self,
         name: impl Into<Bytes>,

@@ -16,13 +16,13 @@ pub struct Options {
     pub addresses: Vec<String>,
     /// The timeout of a call, including all retries. Default 10 s.
     pub timeout: Duration,
-    /// After so long without an answer a *read* is tried at another node. Default 2 s.
+    /// The timeout after which a *read* is retried at another node. Default 2 s.
     pub attempt_timeout: Duration,
     /// Connections to each node: one carries some 50,000 calls a second. Default 1.
     pub connections: usize,
     /// The credentials, if the cluster has users. Default: none.
     pub credentials: Option<Credentials>,
-    /// Encryption, and whom to believe, if the cluster wants it. Default none.
+    /// The TLS configuration, including the trusted CA. Default: plaintext.
     pub tls: Option<Tls>,
 }
 
@@ -40,12 +40,13 @@ impl Options {
         }
     }
 
-    /// As [`new`](Self::new), with what the environment says: `KONTIKI_USER` and its password, see
-    /// [`Credentials::from_environment`], and the certificates in the directory `KONTIKI_TLS_DIR`.
+    /// As [`new`](Self::new), with settings from the environment: `KONTIKI_USER` and its password,
+    /// see [`Credentials::from_environment`], and the certificates in the directory
+    /// `KONTIKI_TLS_DIR`.
     ///
     /// # Errors
     ///
-    /// When that is there by half, or can't be read.
+    /// If these settings are incomplete or unreadable.
     pub fn from_environment(
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, EnvironmentError> {
@@ -59,7 +60,7 @@ impl Options {
     }
 }
 
-/// Why the environment doesn't say how to call a cluster.
+/// Invalid client settings in the environment.
 #[derive(Debug, Error)]
 pub enum EnvironmentError {
     /// The user or its password.

@@ -19,7 +19,7 @@ pub enum Outcome<T> {
     Committed(T),
     /// It was certainly not executed, and never will be.
     Rejected(Failed),
-    /// It may have been executed, may be executed later, or never. Only reading tells.
+    /// It may have been executed, may be executed later, or never. Only a read can tell.
     Unknown(Failed),
 }
 
@@ -33,7 +33,7 @@ impl<T> Outcome<T> {
         }
     }
 
-    /// The answer of a committed write.
+    /// The result of a committed write.
     ///
     /// # Errors
     ///
@@ -96,7 +96,7 @@ impl Failed {
         &*self.reason == reason::FENCED
     }
 
-    /// Whether no node was asked, because there was no encrypted connection that both sides believe in.
+    /// Whether the request was never sent because TLS could not be established with a trusted peer.
     #[must_use]
     pub fn is_distrust(&self) -> bool {
         &*self.reason == UNTRUSTED

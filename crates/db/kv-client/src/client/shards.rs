@@ -18,7 +18,7 @@ impl Client {
         .await
     }
 
-    /// Makes the next configuration; with `dry_run` it is only told.
+    /// Creates the next shard configuration; with `dry_run`, only returns it.
     pub async fn change_shards(
         &self,
         change: pb::change_request::Change,

@@ -8,7 +8,7 @@ pub use kv_proto::accounts::v1::{Scope as UserScope, User};
 use super::{Client, Failed, Outcome, Repeat};
 
 impl Client {
-    /// Makes or changes a user, with rules as `ACL SETUSER` takes them.
+    /// Creates or changes a user, with rules in the syntax of `ACL SETUSER`.
     pub async fn set_user(&self, name: &str, rules: Vec<Bytes>, scope: UserScope) -> Outcome<User> {
         let request = pb::SetUserRequest {
             name: name.to_owned(),
@@ -21,7 +21,7 @@ impl Client {
         done.await.map(|response| response.user.unwrap_or_default())
     }
 
-    /// Removes users; answers with how many there were.
+    /// Removes users; returns how many existed.
     pub async fn remove_users(&self, names: Vec<String>) -> Outcome<u64> {
         let request = pb::RemoveUsersRequest { names };
         let call = |channel, request| async move {

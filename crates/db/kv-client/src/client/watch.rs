@@ -50,14 +50,14 @@ impl Place {
 const HOME: u64 = 1;
 
 impl Client {
-    /// Watches keys that begin with `prefix`, from a revision on or from now on. When a node fails,
-    /// another one goes on, without a gap or a repetition. In a cluster of several groups, the revision is one of
-    /// group 1, and of the others everything is told from their beginning on.
+    /// Watches the keys with a prefix, from a revision or from now. If a node fails, the watch
+    /// resumes at another without gaps or duplicates. In a sharded cluster the revision refers to
+    /// group 1; the other groups are watched from their beginning.
     pub fn watch(&self, prefix: impl Into<Bytes>, from: Option<u64>) -> Watch {
         self.watch_groups(prefix, from.map(|from| (HOME, from)))
     }
 
-    /// The same from a revision of each group on, as [`Watch::places`] has them.
+    /// The same with a start revision for each group, as returned by [`Watch::places`].
     pub fn watch_groups(
         &self,
         prefix: impl Into<Bytes>,
@@ -78,14 +78,13 @@ impl Client {
 }
 
 impl Watch {
-    /// The next changes, or none: then the watch has just begun, or nothing has happened through the
-    /// revision that the answer names. May be dropped and called again.
+    /// The next changes. An empty response means that the watch has just started, or that nothing
+    /// changed through the response's revision. Cancel-safe.
     ///
     /// # Errors
     ///
     /// [`Code::OutOfRange`] when no node has the history from that revision on, or the cluster was
-    /// replaced by another one. Otherwise when no node answers
-    /// for as long as [`super::Options::timeout`] says.
+    /// replaced. Otherwise when no node answers within [`super::Options::timeout`].
     pub async fn next(&mut self) -> Result<WatchResponse, Failed> {
         let deadline = Instant::now() + self.client.timeout;
         let mut backoff = BACKOFF;
@@ -139,7 +138,7 @@ impl Watch {
         }
     }
 
-    /// The groups, and the first revision of each that wasn't told whole.
+    /// Each group with its first revision that has not been fully delivered.
     #[must_use]
     pub fn places(&self) -> Vec<(u64, u64)> {
         let places = self.places.iter();

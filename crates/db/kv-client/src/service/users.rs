@@ -31,7 +31,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// changed.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(3);
 
-/// The users of a cluster, for a service. Clones share what they know.
+/// The users of a cluster, for a service. Clones share their cache.
 #[derive(Clone, Debug)]
 pub struct Users(Arc<Shared>);
 
@@ -51,7 +51,7 @@ impl Users {
     ///
     /// # Errors
     ///
-    /// When no node answers, or the service may not ask.
+    /// When no node answers, or the service lacks permission.
     pub async fn open(
         addresses: &[String],
         tls: Option<&Tls>,

@@ -18,7 +18,7 @@ use crate::store::{Found, Store, StoreError, Txn};
 /// The longest password.
 pub const PASSWORD_BYTES_MAX: usize = 1_024;
 
-/// Roles of one person, and the length of each.
+/// The limit on an account's roles, and on the length of each.
 pub const ROLES_MAX: usize = 64;
 /// See [`ROLES_MAX`].
 pub const ROLE_BYTES_MAX: usize = 64;
@@ -90,7 +90,7 @@ pub struct Person {
 pub struct Session {
     /// Identifies the caller: see [`People::who`].
     pub access_token: String,
-    /// Gets the next two tokens, see [`People::refresh`]. Good for one use.
+    /// A single-use token for [`People::refresh`].
     pub refresh_token: String,
     /// The remaining lifetime of the access token.
     pub expires_in: Duration,
@@ -99,16 +99,16 @@ pub struct Session {
 /// Why a sign-in or a change to an account failed.
 #[derive(Debug, Error)]
 pub enum PeopleError {
-    /// The name, a role or the kind can't be one.
+    /// The name, a role or the kind is invalid.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// A role can't be one.
+    /// A role is invalid.
     #[error("a person has at most {ROLES_MAX} roles, each of 1 to {ROLE_BYTES_MAX} bytes")]
     Role,
-    /// The kind of people can't be one.
+    /// The kind of account is invalid.
     #[error("a kind of people has 1 to 32 lowercase letters, digits and dashes")]
     Kind,
-    /// The password can't be one.
+    /// The password is invalid.
     #[error("a password has 1 to {PASSWORD_BYTES_MAX} bytes")]
     Password,
     /// The name is taken.
@@ -123,16 +123,16 @@ pub enum PeopleError {
     /// No account has this name.
     #[error("no account has this name")]
     Unknown,
-    /// Others change the same account again and again, or too many sign in.
+    /// Updates of the account keep conflicting, or there are too many concurrent sign-ins.
     #[error(transparent)]
     Busy(#[from] Busy),
-    /// The store can't be asked now.
+    /// The store failed or is unavailable.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl Person {
-    /// Whether it is something to the service.
+    /// Whether the account has this role.
     #[must_use]
     pub fn has_role(&self, role: &str) -> bool {
         self.roles.iter().any(|own| own == role)
@@ -163,11 +163,11 @@ struct Entry {
 }
 
 impl People {
-    /// The people of a kind, such as `market` or `mud`. There may be none yet.
+    /// Opens the accounts of a kind, such as `market` or `mud`. There may be none yet.
     ///
     /// # Errors
     ///
-    /// When the kind can't be one.
+    /// If the kind is invalid.
     pub fn open(store: &Store, kind: &str) -> Result<Self, PeopleError> {
         let plain = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-';
         if !(1..=32).contains(&kind.len()) || !kind.bytes().all(plain) {
@@ -180,11 +180,11 @@ impl People {
         })
     }
 
-    /// Makes an account.
+    /// Creates an account.
     ///
     /// # Errors
     ///
-    /// When the name is taken or can't be one, the password or a role can't be one, or the store can't be
+    /// If the name is taken, the name, the password or a role is invalid, or the store cannot be
     /// written. After [`StoreError::Unknown`] the account may exist.
     pub async fn create(
         &self,
@@ -247,7 +247,7 @@ impl People {
         Err(Busy.into())
     }
 
-    /// New tokens for one that is about to end, or has. The old refresh token is spent.
+    /// Exchanges a refresh token for new tokens, which invalidates it.
     ///
     /// # Errors
     ///
@@ -285,7 +285,7 @@ impl People {
         Err(Busy.into())
     }
 
-    /// Whose access token it is.
+    /// The account that an access token belongs to.
     ///
     /// # Errors
     ///
@@ -322,7 +322,7 @@ impl People {
         Ok(found)
     }
 
-    /// Ends the session of either of its tokens. A token that is over is fine.
+    /// Ends the session of either of its tokens. An expired token is not an error.
     ///
     /// # Errors
     ///
@@ -344,7 +344,7 @@ impl People {
         Ok(())
     }
 
-    /// Changes a password. All sessions of the person end, this one too.
+    /// Changes a password. Ends all of the account's sessions, including this one.
     ///
     /// # Errors
     ///
@@ -389,7 +389,7 @@ impl People {
         self.change(name, reset).await.map(drop)
     }
 
-    /// Makes a person something else to the service. Sessions go on.
+    /// Replaces an account's roles. Its sessions remain valid.
     ///
     /// # Errors
     ///

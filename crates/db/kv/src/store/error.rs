@@ -7,7 +7,7 @@ use thiserror::Error;
 use crate::client::{AddressError, EnvironmentError};
 use crate::node::StartError;
 
-/// Why a store could not do what it was asked.
+/// An error from a store.
 ///
 /// Only [`Self::Unknown`] leaves open whether a write was executed.
 #[derive(Debug, Error)]
@@ -18,30 +18,29 @@ pub enum StoreError {
     /// An address can't be used.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// It can never be done: an empty key, a value that is too long. Nothing was changed.
+    /// The request is invalid, such as an empty key or an oversized value. Nothing was changed.
     #[error("{what}")]
     Invalid {
         /// What is wrong.
         what: Box<str>,
     },
-    /// The lock that must be held for it isn't held any more; see [`crate::store::Store::fenced`]. Nothing was
-    /// changed.
+    /// The fencing token is stale; see [`crate::store::Store::fenced`]. Nothing was changed.
     #[error("{what}")]
     Fenced {
-        /// Who holds the lock.
+        /// The lock's current holder.
         what: Box<str>,
     },
-    /// It can't be done at the moment: no leader, overload, a full disk. Nothing was changed; the
-    /// same may work later.
+    /// The store is temporarily unavailable: no leader, overload, a full disk. Nothing was changed;
+    /// a retry may succeed.
     #[error("{what}")]
     Unavailable {
-        /// What is in the way.
+        /// The cause.
         what: Box<str>,
     },
     /// A write may have been executed, may be executed later, or never.
     #[error("the outcome of the write is unknown: {what}")]
     Unknown {
-        /// What happened.
+        /// The cause.
         what: Box<str>,
     },
     /// The store has failed and must be reopened once the cause is fixed. Acknowledged writes are

@@ -12,7 +12,7 @@ use thiserror::Error;
 /// looks like an address is written with a slash: `./a:1`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Location {
-    /// A database in this process, with its files in a directory; made if it isn't there.
+    /// A database in this process, with its files in a directory; created if missing.
     Directory(PathBuf),
     /// The gRPC addresses of some nodes; one must answer.
     Cluster(Vec<String>),
@@ -21,7 +21,7 @@ pub enum Location {
 /// A text that is no location.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum LocationError {
-    /// Nothing.
+    /// The text is empty.
     #[error("a location is a directory, or host:port of a node's gRPC listener")]
     Empty,
     /// Neither an address nor clearly a directory.
@@ -30,7 +30,7 @@ pub enum LocationError {
          directory of that name"
     )]
     Ambiguous {
-        /// What should be an address.
+        /// The part that is not a valid address.
         part: Box<str>,
         /// The whole text.
         text: Box<str>,

@@ -33,7 +33,7 @@ pub struct Txn {
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Done {
-    /// Whether all conditions held. If not, what follows [`Txn::otherwise`] was done.
+    /// Whether all conditions held. If not, the operations after [`Txn::otherwise`] ran.
     pub succeeded: bool,
     /// One for each operation that was done, in order.
     pub answers: Vec<Answer>,
@@ -44,7 +44,7 @@ pub struct Done {
 pub enum Answer {
     /// A put: the key's new version.
     Put(u64),
-    /// A get: what the key holds.
+    /// A get: the key's value, if any.
     Got(Option<Found>),
     /// A delete: whether the key existed.
     Deleted(bool),
@@ -52,9 +52,9 @@ pub enum Answer {
     Length(u64),
     /// An increment: the sum.
     Sum(i64),
-    /// A list: keys and what they hold, and whether there are more.
+    /// A list: keys with their values, and whether there are more.
     Listed(Vec<(Bytes, Found)>, bool),
-    /// The operation could not be done, as adding to a text can't. The others were.
+    /// The operation failed, such as an increment of a non-numeric value. The other operations ran.
     Refused(Box<str>),
 }
 
@@ -65,7 +65,7 @@ impl Txn {
         Self::default()
     }
 
-    /// Lets the transaction run only while a lock is held under this token; else it ends with
+    /// Requires that the lock is held with this fencing token; otherwise the transaction fails with
     /// [`StoreError::Fenced`].
     #[must_use]
     pub fn fenced(mut self, lock: &[u8], token: u64) -> Self {
@@ -125,7 +125,7 @@ impl Txn {
         }))
     }
 
-    /// Writes a key that goes away after a time.
+    /// Writes a key with a TTL.
     #[must_use]
     pub fn put_for(self, key: &[u8], value: &[u8], time: core::time::Duration) -> Self {
         let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);

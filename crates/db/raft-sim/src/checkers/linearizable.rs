@@ -10,7 +10,7 @@ const STATES_MAX: u64 = 2_000_000;
 ///
 /// # Errors
 ///
-/// When there is no order, or the search gave up.
+/// If it is not linearizable, or the search gave up.
 pub fn check_history(history: &History) -> Result<(), Violation> {
     match history.check(STATES_MAX) {
         Verdict::Linearizable => Ok(()),

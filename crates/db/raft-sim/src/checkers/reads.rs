@@ -63,11 +63,11 @@ impl ReadCheck {
         self.told
     }
 
-    /// A read that had `floor` when it was asked is answered from the state at `index`.
+    /// Checks a read that began at index `floor` and is served from the state at `index`.
     ///
     /// # Errors
     ///
-    /// When that is older.
+    /// If the read is stale.
     pub fn served(
         &mut self,
         node: NodeId,
