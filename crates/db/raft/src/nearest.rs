@@ -21,7 +21,7 @@ use crate::membership::Membership;
 use crate::message::{PullSnapshot, Round, Session, SnapshotId, SnapshotOffer, SnapshotPiece};
 use crate::progress::{Flow, Peer, Sending};
 use crate::raft::{Raft, Role};
-use crate::snapshot::{ChunkRead, Piece, Receiving, SnapshotAction};
+use crate::snapshot::{Chunk, ChunkRead, Receiving, SnapshotAction};
 
 /// A snapshot that a follower pulls, at the follower.
 #[derive(Clone, Copy, Debug)]
@@ -290,14 +290,14 @@ impl Raft {
             self.misbehaved(from, Misbehaviour::ChunkChecksum);
             return;
         }
-        let chunk = Piece {
+        let chunk = Chunk {
             base: chunk.base,
             snapshot: chunk.snapshot,
             offset: chunk.offset,
             done: chunk.done,
             data: chunk.data,
         };
-        self.take_piece(leader, session, round, chunk);
+        self.take_chunk(leader, session, round, chunk);
     }
 }
 

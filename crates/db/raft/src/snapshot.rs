@@ -117,7 +117,7 @@ pub(crate) struct Receiving {
     pub(crate) base: LogBase,
     /// Bytes that the driver holds.
     pub(crate) held: u64,
-    /// The driver is storing a piece; whether it is the last one.
+    /// The driver is storing a chunk; whether it is the last one.
     storing: Option<bool>,
     pub(crate) installing: bool,
     /// What the next reply has to repeat.
@@ -134,7 +134,7 @@ impl Receiving {
 
 /// A snapshot chunk from any sender, with a verified checksum.
 #[derive(Clone, Debug)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) base: LogBase,
     pub(crate) snapshot: SnapshotId,
     pub(crate) offset: u64,
@@ -286,55 +286,55 @@ impl Raft {
         }
     }
 
-    pub(crate) fn on_install_snapshot(&mut self, from: NodeId, piece: InstallSnapshot) {
-        if !self.hear_leader(from, piece.term, piece.revoked, piece.lease) {
-            if piece.term < self.hard_state.term {
+    pub(crate) fn on_install_snapshot(&mut self, from: NodeId, chunk: InstallSnapshot) {
+        if !self.hear_leader(from, chunk.term, chunk.revoked, chunk.lease) {
+            if chunk.term < self.hard_state.term {
                 let outcome = SnapshotOutcome::Received { offset: 0 };
-                self.reply_to_piece(from, piece.session, piece.round, piece.snapshot, outcome);
+                self.reply_to_chunk(from, chunk.session, chunk.round, chunk.snapshot, outcome);
             }
             return;
         }
-        if piece.base.term > piece.term {
+        if chunk.base.term > chunk.term {
             self.misbehaved(from, Misbehaviour::EntriesOutOfOrder);
             return;
         }
-        if self.is_needless(&piece.base) {
+        if self.is_needless(&chunk.base) {
             self.acknowledge_base(
                 from,
-                piece.session,
-                piece.round,
-                piece.snapshot,
-                &piece.base,
+                chunk.session,
+                chunk.round,
+                chunk.snapshot,
+                &chunk.base,
             );
             return;
         }
-        if crc32c::crc32c(&piece.data) != piece.crc {
+        if crc32c::crc32c(&chunk.data) != chunk.crc {
             self.misbehaved(from, Misbehaviour::ChunkChecksum);
             return;
         }
         // The leader sends it itself by now.
         self.pulling = None;
-        let (session, round) = (piece.session, piece.round);
-        let piece = Piece {
-            base: piece.base,
-            snapshot: piece.snapshot,
-            offset: piece.offset,
-            done: piece.done,
-            data: piece.data,
+        let (session, round) = (chunk.session, chunk.round);
+        let chunk = Chunk {
+            base: chunk.base,
+            snapshot: chunk.snapshot,
+            offset: chunk.offset,
+            done: chunk.done,
+            data: chunk.data,
         };
-        self.take_piece(from, session, round, piece);
+        self.take_chunk(from, session, round, chunk);
     }
 
-    /// Stores a piece that follows the ones held; `leader` is told how far it is.
-    pub(crate) fn take_piece(
+    /// Stores a chunk that follows the ones held; `leader` is told how far it is.
+    pub(crate) fn take_chunk(
         &mut self,
         leader: NodeId,
         session: Session,
         round: Round,
-        piece: Piece,
+        chunk: Chunk,
     ) {
         let known = self.receiving.as_ref().is_some_and(|receiving| {
-            receiving.snapshot == piece.snapshot && receiving.base == piece.base
+            receiving.snapshot == chunk.snapshot && receiving.base == chunk.base
         });
         if !known {
             if self
@@ -347,8 +347,8 @@ impl Raft {
             self.discard_received();
             self.receiving = Some(Receiving {
                 from: leader,
-                snapshot: piece.snapshot,
-                base: piece.base,
+                snapshot: chunk.snapshot,
+                base: chunk.base,
                 held: 0,
                 storing: None,
                 installing: false,
@@ -362,23 +362,23 @@ impl Raft {
         if receiving.is_busy() {
             return;
         }
-        if piece.offset != receiving.held {
+        if chunk.offset != receiving.held {
             // A pulling follower asks again when the leader repeats its offer. Asking after every
             // duplicate chunk would duplicate all later chunks.
             if self.pulling.is_none() {
                 let outcome = SnapshotOutcome::Received {
                     offset: receiving.held,
                 };
-                self.reply_to_piece(leader, session, round, piece.snapshot, outcome);
+                self.reply_to_chunk(leader, session, round, chunk.snapshot, outcome);
             }
             return;
         }
-        receiving.storing = Some(piece.done);
+        receiving.storing = Some(chunk.done);
         self.snapshot_actions.push_back(SnapshotAction::StoreChunk {
             from: leader,
-            snapshot: piece.snapshot,
-            offset: piece.offset,
-            data: piece.data,
+            snapshot: chunk.snapshot,
+            offset: chunk.offset,
+            data: chunk.data,
         });
     }
 
@@ -432,7 +432,7 @@ impl Raft {
         self.outbox.promise(&self.persister, after, to, reply);
     }
 
-    fn reply_to_piece(
+    fn reply_to_chunk(
         &mut self,
         to: NodeId,
         session: Session,
@@ -475,7 +475,7 @@ impl Raft {
         let base = receiving.base.clone();
         if !done {
             let outcome = SnapshotOutcome::Received { offset: bytes };
-            self.reply_to_piece(from, session, round, snapshot, outcome);
+            self.reply_to_chunk(from, session, round, snapshot, outcome);
             self.pull_next();
         } else if self.is_needless(&base) {
             self.acknowledge_base(from, session, round, snapshot, &base);
