@@ -43,7 +43,7 @@ pub struct MarketArgs {
 }
 
 impl MarketArgs {
-    /// Makes the checks of a start of `serve`, without starting.
+    /// Runs the start-up checks of `serve`, without starting.
     ///
     /// # Errors
     ///

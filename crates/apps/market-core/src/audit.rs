@@ -18,7 +18,7 @@ use crate::order::{Line, Order, OrderId, PartState, Pay};
 use crate::wish::{Rated, Wish, WishPage, Wishers};
 use crate::{Moment, Party, Refusal};
 
-/// What was looked at, and what is wrong.
+/// An audit's totals and findings.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Report {
     /// Items, with those that are no longer sold.
@@ -33,7 +33,7 @@ pub struct Report {
     pub stock: i64,
     /// Notices.
     pub notices: u64,
-    /// Whatever doesn't fit.
+    /// The inconsistencies found.
     pub findings: Vec<String>,
 }
 
@@ -101,12 +101,13 @@ pub(crate) fn is_audited(key: &Key) -> bool {
 }
 
 impl Audit {
-    /// What the keys of all records begin with that it is to be given, besides the ledger and the [`Catalogue`].
+    /// The key prefixes of the records that the audit needs, besides the ledger and the
+    /// [`Catalogue`].
     pub fn prefixes() -> impl Iterator<Item = String> {
         KINDS.into_iter().flat_map(Key::prefixes)
     }
 
-    /// Takes a record.
+    /// Adds a record to the audit.
     pub fn add(&mut self, key: &str, bytes: &[u8]) {
         if let Err(refusal) = self.read(key, bytes) {
             self.findings.push(refusal.to_string());

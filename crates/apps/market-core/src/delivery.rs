@@ -32,11 +32,11 @@ pub(crate) fn existing_part(
     Ok(order)
 }
 
-/// A seller has sent their part of an order.
+/// Marks a seller's part of an order as shipped.
 ///
 /// # Errors
 ///
-/// When there is no such part, it isn't paid, or it is off.
+/// If there is no such part, or it is unpaid or cancelled.
 pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Result<(), Halt> {
     let mut order = existing_part(draft, seller, id)?;
     if !order.is_settled() {

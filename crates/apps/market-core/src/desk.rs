@@ -27,18 +27,18 @@ use crate::{Moment, Party, Refusal, journal};
 pub trait Request: Send {
     /// Decides it, maybe again.
     fn decide(&mut self, draft: &mut Draft<'_>) -> Decided;
-    /// Answers: what was decided is written, or nothing of it will be.
+    /// Completes the request, once its changes are written or certainly never will be.
     fn settle(self: Box<Self>, trouble: Option<Refusal>);
 }
 
-/// What became of an attempt to decide.
+/// The result of evaluating a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Decided {
     /// Its changes are to be written.
     Done,
     /// It changes nothing.
     Refused,
-    /// Something must be loaded first.
+    /// Records must be loaded first.
     Waits,
 }
 
@@ -106,7 +106,7 @@ pub struct Commit {
     pub read_back: bool,
 }
 
-/// What the shell is to do next, and to report.
+/// The next action for the shell, which must report its result.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// Read these records; then [`Desk::on_loaded`].
@@ -188,7 +188,7 @@ impl Desk {
         &self.marker
     }
 
-    /// Takes a request. The shell bounds how many wait.
+    /// Queues a request. The shell bounds the queue.
     pub fn push(&mut self, request: Box<dyn Request>) {
         self.waiting.push_back(request);
     }
@@ -199,12 +199,12 @@ impl Desk {
         self.waiting.len()
     }
 
-    /// Whom there is news for since the last call, and what: the next ones of theirs.
+    /// Takes each party's new notices since the last call.
     pub fn take_bells(&mut self) -> Vec<(Party, Vec<Notice>)> {
         core::mem::take(&mut self.bells)
     }
 
-    /// Decides what waits; nothing to do if nothing waits.
+    /// Evaluates the queued requests; `None` if there are none.
     ///
     /// # Panics
     ///
@@ -337,7 +337,7 @@ impl Desk {
         }
     }
 
-    /// The versions were others, and nothing was written. What was read back comes with it.
+    /// The transaction conflicted, and nothing was written. `read_back` has the current records.
     pub fn on_conflict(&mut self, read_back: Vec<Loaded>) -> Option<Action> {
         match core::mem::replace(&mut self.phase, Phase::Loading) {
             Phase::Writing(round, _) => {

@@ -21,14 +21,14 @@ use crate::notice::{Inbox, News, Notice};
 use crate::snapshot::{Image, Snapshot};
 use crate::{Moment, Party, Refusal};
 
-/// What can be kept under a key.
+/// A type of stored record.
 pub trait Entity:
     Clone + fmt::Debug + DeserializeOwned + Send + Serialize + Sync + 'static
 {
-    /// What tells it from others of its kind.
+    /// Its identifier within its kind.
     type Id: ?Sized;
 
-    /// Where it stands.
+    /// The record's key.
     fn key(id: &Self::Id) -> Key;
 }
 
@@ -95,7 +95,7 @@ struct Held {
 /// A record as the database has it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Loaded {
-    /// Where it stands.
+    /// The record's key.
     pub key: Key,
     /// Its bytes and its version; nothing if it doesn't exist.
     pub found: Option<(Vec<u8>, u64)>,
@@ -302,7 +302,7 @@ pub fn read_lines<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<Vec<T>
 pub enum Halt {
     /// Records must be loaded first; then it runs again.
     Missing,
-    /// It is not done.
+    /// The request is refused.
     Refused(Refusal),
 }
 
@@ -312,7 +312,7 @@ impl From<Refusal> for Halt {
     }
 }
 
-/// What one request sees and changes.
+/// One request's reads and pending writes.
 #[derive(Debug)]
 pub struct Draft<'a> {
     now: Moment,
@@ -361,7 +361,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// [`Halt::Missing`] if it isn't here yet, and when it is damaged.
+    /// [`Halt::Missing`] if it is not loaded yet, and when it is damaged.
     pub fn get<E: Entity>(&mut self, id: &E::Id) -> Result<Option<Arc<E>>, Halt> {
         let key = E::key(id);
         if let Some(written) = self.written(&key) {
@@ -385,8 +385,8 @@ impl<'a> Draft<'a> {
         Ok(found)
     }
 
-    /// As [`Self::get`], of something that most probably doesn't exist: it isn't loaded to find out. If it
-    /// does, the round fails when it is written, and then it is known.
+    /// As [`Self::get`], but optimistically assumes that the record is absent, without loading it.
+    /// If it exists, the transaction conflicts and reads it back.
     ///
     /// # Errors
     ///
@@ -418,7 +418,7 @@ impl<'a> Draft<'a> {
             .insert(E::key(id), Some(Record::new(record)));
     }
 
-    /// Removes what stands under a key, whatever it is.
+    /// Removes the record under a key, whatever its type.
     pub fn remove_at(&mut self, key: &Key) {
         self.own.writes.insert(key.clone(), None);
     }
@@ -432,7 +432,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// [`Halt::Missing`] if their inbox isn't here yet.
+    /// [`Halt::Missing`] if their inbox is not loaded yet.
     pub fn notify(&mut self, party: &Party, news: News) -> Result<(), Halt> {
         let last = self.get::<Inbox>(party)?.map_or(0, |inbox| inbox.last);
         let number = last + 1;
@@ -460,7 +460,7 @@ impl<'a> Draft<'a> {
         writes.any(|(key, record)| record.is_some() && key.as_str().starts_with(prefix))
     }
 
-    /// Notes a movement of goods or money, for ever.
+    /// Records a movement of goods or money permanently.
     pub fn note(&mut self, entry: Entry) {
         self.own.journal.push(entry);
     }

@@ -5,18 +5,18 @@
 use crate::journal;
 use crate::key::{Key, parts};
 
-/// What becomes of a record.
+/// The migration of one record.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Move {
-    /// It is where it should be.
+    /// It keeps its key.
     Stays,
-    /// It stands there now. An entry of the ledger has its hour noted as well.
+    /// It moves to this key. A ledger entry also has its hour recorded.
     To(Key, Option<Key>),
     /// The record is obsolete.
     Gone,
 }
 
-/// What becomes of a record of the first format.
+/// The migration of a record of the first format.
 #[must_use]
 pub fn of_first(key: &str) -> Move {
     let (kind, parts) = parts(key);

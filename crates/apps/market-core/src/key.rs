@@ -20,8 +20,8 @@ const DIGITS: &str = "0123456789";
 pub struct Key(Box<str>);
 
 impl Key {
-    /// The key of a record of a kind, by whatever tells it from others. No part can be taken for two. Those whose
-    /// first part is the same can be listed.
+    /// The key of a record, from its kind and identifying parts. The encoding is unambiguous, and
+    /// keys with the same first part can be listed.
     #[must_use]
     pub fn of(kind: &str, parts: &[&str]) -> Self {
         let Some(first) = parts.first() else {
@@ -60,13 +60,13 @@ impl Key {
         Self(key.into())
     }
 
-    /// As it stands in the database.
+    /// The key as stored in the database.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// What the keys begin with that have more parts than this one.
+    /// The prefix of all keys that extend this one with more parts.
     #[must_use]
     pub fn prefix(&self) -> String {
         format!("{}/", self.0)
@@ -78,7 +78,7 @@ impl Key {
         parts(&self.0).1.into_iter().next()
     }
 
-    /// What the keys of all records of a kind begin with: one of these.
+    /// The key prefixes of all records of a kind.
     pub fn prefixes(kind: &str) -> impl Iterator<Item = String> + use<> {
         let kind = kind.to_owned();
         (0..PLACES).map(move |place| format!("market/{{{kind}.{place:02}}}/"))

@@ -6,7 +6,7 @@ pub const NAME_CHARS_MAX: usize = 200;
 /// Bytes of a product's description.
 pub const DESCRIPTION_BYTES_MAX: usize = 10_000;
 
-/// Bytes of a delivery address, or of what a seller tells buyers.
+/// Bytes of a delivery address, or of a seller's terms.
 pub const LETTER_BYTES_MAX: usize = 2_000;
 
 /// Coupons of one seller.
@@ -30,7 +30,7 @@ pub const LINES_MAX: usize = 100;
 /// The limit on carts and pending payments that hold units of one item.
 pub const HOLDS_MAX: usize = 2_000;
 
-/// Wishes for one item that are kept, and told, together.
+/// The number of wishes for one item that are stored and notified as one page.
 pub const WISHES_TOGETHER: usize = 200;
 
 /// Requests that are decided together, and written in one transaction. So many of the longest descriptions
@@ -47,7 +47,7 @@ pub const ROUND_RECORDS_AIM: usize = 4_000;
 /// Records that are kept in memory between transactions.
 pub const HELD_MAX: usize = 200_000;
 
-/// Changes of the catalogue that are remembered, so that a server that knows an older one can follow.
+/// The number of catalogue changes that are retained, so that a lagging server can catch up.
 pub const EDITS_KEPT: u64 = 1 << 16;
 
 /// Characters of a short text: a shop, category, rate or carrier name, an option, a SKU or a

@@ -13,10 +13,10 @@ use crate::shipping::Rates;
 use crate::words::{Home, Terms};
 use crate::{Party, Refusal, settings};
 
-/// How many accounts have had a name, one after the other.
+/// The number of accounts that have successively had a name.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Lives {
-    /// With the one that has it now.
+    /// Including the current one.
     pub count: u64,
 }
 

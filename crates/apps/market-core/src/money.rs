@@ -43,7 +43,7 @@ const SIGNS: &[(&[u8; 3], &str)] = &[
 ];
 
 impl Currency {
-    /// The original's, which knows no other.
+    /// The only currency of the course's original market.
     pub const USD: Self = Self(*b"USD");
 
     /// Digits behind the point.

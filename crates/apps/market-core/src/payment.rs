@@ -19,21 +19,21 @@ use crate::key::Key;
 use crate::order::{Order, OrderId, Pay, can_be_had, fulfil, holder, release};
 use crate::{Moment, Money, Party, Refusal};
 
-/// What the keys of all refunds begin with.
+/// The key prefix of all refunds.
 pub const REFUNDS: &str = "market/{refund}/";
 
 /// Money that a provider took for an order.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Payment {
-    /// Who took it.
+    /// The provider that took the payment.
     pub provider: Box<str>,
     /// The provider's name for it.
     pub reference: Box<str>,
     /// How much.
     pub amount: Money,
-    /// When we heard of it.
+    /// When the market learned of it.
     pub at: Moment,
-    /// How much of it goes back, or went.
+    /// The amount that is refunded or due for refund.
     #[serde(default)]
     pub back: i64,
 }
@@ -50,30 +50,30 @@ impl Payment {
     }
 }
 
-/// What a provider can say.
+/// A payment provider's event.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// It has the money.
+    /// The payment succeeded.
     Paid,
-    /// It will not get it.
+    /// The payment was declined.
     Declined,
 }
 
 /// A provider's message. The shell has made sure that it is the provider's.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Message {
-    /// From whom.
+    /// The provider.
     pub provider: Box<str>,
     /// The provider's name for the payment.
     pub reference: Box<str>,
-    /// What happened.
+    /// The event.
     pub event: Event,
     /// How much.
     pub amount: Money,
 }
 
-/// Messages about an order that isn't there yet.
+/// Messages that arrived before their order existed.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Early {
@@ -109,7 +109,7 @@ impl Entity for Declined {
     }
 }
 
-/// Money that a provider is to give back: a task, done when the record is gone.
+/// A pending refund through a provider. The record is deleted when it is done.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Refund {
     /// Of which payment.
@@ -118,7 +118,7 @@ pub struct Refund {
     pub reference: Box<str>,
     /// How much.
     pub amount: Money,
-    /// Who bought.
+    /// The buyer.
     pub buyer: Party,
     /// With which order.
     pub order: OrderId,
@@ -148,7 +148,7 @@ pub(crate) fn note(draft: &mut Draft<'_>, what: What, who: &Party, order: &Order
     });
 }
 
-/// A provider says something about an order.
+/// Handles a provider's message about an order.
 ///
 /// # Errors
 ///

@@ -4,16 +4,16 @@ use thiserror::Error;
 
 use crate::Money;
 
-/// Why the market did not do what it was asked. The text is for the person who asked.
+/// Why the market refused a request. The text is meant for the user.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Refusal {
-    /// It can never be done: a negative quantity, a name without letters.
+    /// The request is invalid: a negative quantity, a name without letters.
     #[error("{0}")]
     Invalid(Box<str>),
-    /// There is no such thing.
+    /// Not found.
     #[error("there is no {0}")]
     Unknown(Box<str>),
-    /// It was sold here once.
+    /// The item is no longer on sale.
     #[error("{name} (item {item}) is no longer sold")]
     Gone {
         /// Its number.
@@ -34,7 +34,7 @@ pub enum Refusal {
         item: u64,
         /// Its name.
         name: Box<str>,
-        /// What can be had.
+        /// The available quantity.
         left: i64,
     },
     /// The price rose after the buyer saw it.
@@ -44,24 +44,24 @@ pub enum Refusal {
         item: u64,
         /// Its name.
         name: Box<str>,
-        /// What the buyer saw.
+        /// The price that the buyer saw.
         seen: Money,
-        /// What it costs.
+        /// The current price.
         price: Money,
     },
     /// It is too late, too early, or done already.
     #[error("{0}")]
     State(Box<str>),
-    /// Something has reached its limit.
+    /// A limit is reached.
     #[error("{0}")]
     Limit(Box<str>),
-    /// It can't be done now; nothing was changed.
+    /// Temporarily unavailable; nothing was changed.
     #[error("the market's database is unavailable: {0}; nothing was changed, try again")]
     Unavailable(Box<str>),
-    /// The market stopped before it could tell.
+    /// The market stopped, and the outcome is unknown.
     #[error("the market stopped; the outcome is unknown")]
     Lost,
-    /// What is stored can't be read.
+    /// A stored record is corrupt.
     #[error("the record {0} is damaged")]
     Damaged(Box<str>),
 }

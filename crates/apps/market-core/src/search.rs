@@ -48,10 +48,10 @@ const SHORTER: u16 = 10;
 const BEGINS: u16 = 8;
 const ALIKE: u16 = 3;
 
-/// In which order items come.
+/// The sort order of results.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Order {
-    /// What fits best, of that the newest.
+    /// By relevance, then newest first.
     #[default]
     Best,
     /// The newest.
@@ -90,11 +90,11 @@ impl FromStr for Cursor {
 pub struct Query {
     /// Words; nothing for all.
     pub text: String,
-    /// What kind of thing, or any.
+    /// The category; `None` matches all.
     pub category: Option<Category>,
-    /// What it may cost.
+    /// The price range.
     pub price: RangeInclusive<i64>,
-    /// What comes first.
+    /// The sort order.
     pub order: Order,
     /// Where the last page ended.
     pub after: Option<Cursor>,
@@ -102,14 +102,14 @@ pub struct Query {
     pub most: usize,
 }
 
-/// A page of what was found.
+/// A page of results.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Found {
     /// The items' numbers, in order.
     pub items: Vec<u64>,
-    /// How many there are of each category, whichever was asked for.
+    /// The number of matches per category, ignoring the category filter.
     pub counts: BTreeMap<Category, usize>,
-    /// Where it ends, if there is more.
+    /// The cursor of the next page, if there is one.
     pub next: Option<Cursor>,
     /// Whether no item has all words of the query, and these have some.
     pub is_near: bool,
@@ -264,7 +264,7 @@ impl Index {
         }
     }
 
-    /// Lets go of an item as it was when it was taken.
+    /// Removes an item, which must be as it was when indexed.
     pub fn remove(&mut self, item: &Item) {
         let facts = self.facts.get(slot(item.id)).and_then(|it| *it);
         let Some(facts) = facts else {

@@ -128,7 +128,7 @@ pub fn remove_rate(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<(),
     Ok(())
 }
 
-/// What a buyer pays for the shipping of one seller's part of an order.
+/// The shipping charge for one seller's part of an order.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Charge {
     /// The rate's name at the time.

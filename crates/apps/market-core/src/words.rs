@@ -51,7 +51,7 @@ fn letter(text: &str) -> Result<Box<str>, Refusal> {
     Ok(text.into())
 }
 
-/// Notes where an order goes, unless it has an address.
+/// Sets an order's delivery address, unless it has one.
 ///
 /// # Errors
 ///
@@ -74,7 +74,7 @@ pub fn send_to(draft: &mut Draft<'_>, id: &(Party, OrderId), address: &str) -> R
     Ok(())
 }
 
-/// Sets what a seller tells those who buy.
+/// Sets a seller's terms for buyers.
 ///
 /// # Errors
 ///

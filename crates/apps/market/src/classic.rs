@@ -23,7 +23,7 @@ use crate::show::{category, plain};
 const ITEMS_MAX: usize = 1_000;
 const TEXTS_MAX: usize = 3 << 20;
 
-/// The header that names a purchase: asked for again, it is the same one.
+/// The header with a purchase's idempotency key.
 pub const REQUEST_KEY: &str = "idempotency-key";
 
 /// Notifications that wait in one stream for their reader.

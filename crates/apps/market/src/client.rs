@@ -18,20 +18,20 @@ pub use crate::connections::channel;
 pub use market_proto::v1::office_client::OfficeClient;
 pub use pb::market_client::MarketClient;
 
-/// A connection to a market, made when it is first used.
+/// A connection to a market, opened lazily.
 ///
 /// # Errors
 ///
-/// When the address can't be one.
+/// When the address is invalid.
 pub fn market(address: &str) -> Result<MarketClient<Channel>, tonic::transport::Error> {
     Ok(MarketClient::new(channel(address, None)?))
 }
 
-/// A connection to a market's back office, made when it is first used.
+/// A connection to a market's back office, opened lazily.
 ///
 /// # Errors
 ///
-/// When the address can't be one.
+/// When the address is invalid.
 pub fn office(address: &str) -> Result<OfficeClient<Channel>, tonic::transport::Error> {
     Ok(OfficeClient::new(channel(address, None)?))
 }
@@ -63,11 +63,11 @@ impl<F: Fn(&pb::Item) + Send + Sync + 'static> Service for Heard<F> {
 }
 
 impl Ear {
-    /// Takes the address. With certificates, only programs on this machine needn't encrypt.
+    /// Binds the address. With certificates, only local clients may use plaintext.
     ///
     /// # Errors
     ///
-    /// When it can't be had.
+    /// If the address cannot be bound.
     pub fn open(address: &str, reach: Reach, tls: Option<Tls>) -> Result<Self, listen::Error> {
         let listener = listen::bind(address, reach)?.listener()?;
         Ok(Self {
@@ -83,7 +83,7 @@ impl Ear {
         self.listener.local_addr()
     }
 
-    /// Hands over what comes, until `shutdown`.
+    /// Delivers incoming notifications until `shutdown`.
     ///
     /// # Errors
     ///

@@ -20,11 +20,11 @@ pub(crate) fn arrivals(
     Arrivals::new(listener, entrance)
 }
 
-/// A connection to `host:port`, made when it is first used.
+/// A connection to `host:port`, opened lazily.
 ///
 /// # Errors
 ///
-/// When the address can't be one.
+/// When the address is invalid.
 pub fn channel(address: &str, tls: Option<&Tls>) -> Result<Channel, tonic::transport::Error> {
     Ok(grpc::connect_lazy(&grpc::endpoint(address)?, address, tls))
 }

@@ -37,11 +37,11 @@ pub struct Integrations {
 }
 
 impl Integrations {
-    /// Makes the checks of a server's start. Contacts no service.
+    /// Runs a server's start-up checks, without contacting any service.
     ///
     /// # Errors
     ///
-    /// The first mistake.
+    /// The first invalid setting.
     pub fn check(self, web: Option<Web>) -> Result<(), IntegrationError> {
         let (listen, providers) = web.map(|web| (web.listen, web.providers)).unzip();
         let own_url = listen.map(|listen| format!("http://{listen}"));

@@ -59,15 +59,15 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub struct Config {
     /// Where the gRPC services listen.
     pub listen: String,
-    /// The shop on the web, if there is to be one.
+    /// The web shop, if enabled.
     pub web: Option<Web>,
-    /// Who may reach it, and whom it calls back.
+    /// The clients that may reach it, and that it may call back.
     pub reach: Reach,
-    /// Encryption, if there is any. Then only programs on this machine are called back without it.
+    /// The TLS configuration, if any. With TLS, plaintext callbacks go only to this machine.
     pub tls: Option<Tls>,
     /// Where the market is kept.
     pub store: Location,
-    /// Who is told what happens.
+    /// The destination of event messages.
     pub console: Console,
     /// A random number.
     pub seed: u64,
@@ -76,16 +76,16 @@ pub struct Config {
 /// The shop on the web.
 #[derive(Debug)]
 pub struct Web {
-    /// Where it listens.
+    /// The listen address.
     pub listen: String,
-    /// Whether the market does without it when the address can't be had.
+    /// Whether the market starts without it if the address cannot be bound.
     pub is_optional: bool,
     /// The currency for new items. [`Server::open`] stores it; [`Server::open_with_currency`]
     /// ignores it.
     pub currency: Currency,
-    /// Who takes money for the shop. Buyers can also pay sellers directly.
+    /// The payment providers. Buyers can also pay sellers directly.
     pub providers: Vec<Provider>,
-    /// Whether to fill it, if nothing was ever sold there, with things that are made up.
+    /// Whether to fill a shop that has never sold anything with demo data.
     pub is_demo: bool,
 }
 
@@ -104,20 +104,20 @@ impl Web {
     }
 }
 
-/// Why a server doesn't run.
+/// An error from starting or running a server.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ServeError {
-    /// It can't listen.
+    /// The address cannot be bound.
     #[error("cannot bind the gRPC listener")]
     Listen(#[source] listen::Error),
-    /// The shop on the web can't listen.
+    /// The web shop's address cannot be bound.
     #[error("cannot bind the web shop's listener")]
     ListenWeb(#[source] listen::Error),
     /// The shop on the web failed.
     #[error("the web shop failed")]
     ServeWeb(#[source] std::io::Error),
-    /// The market's people can't be had.
+    /// The accounts cannot be opened.
     #[error("the market's accounts can't be used")]
     People(#[from] PeopleError),
     /// The store can't be opened, or failed.
@@ -134,7 +134,7 @@ pub enum ServeError {
         "the store has a market of version {0}, which this program doesn't know: use a newer one"
     )]
     Version(Box<str>),
-    /// The descriptions of the services can't be read: a mistake in the build.
+    /// The gRPC reflection descriptors are invalid: a build error.
     #[error("the reflection service could not be made")]
     Reflection(#[from] tonic_reflection::server::Error),
     /// Serving failed.
@@ -165,7 +165,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// [`ServeError`] says what is missing.
+    /// See [`ServeError`].
     #[must_use]
     pub fn open(config: Config) -> Boxed<'static, Result<Self, ServeError>> {
         let currency = config.web.as_ref().map(|web| web.currency);

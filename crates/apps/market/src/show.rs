@@ -78,7 +78,7 @@ pub fn items(items: &[pb::Item], view: View) -> String {
     text
 }
 
-/// What a client prints when it is called.
+/// The text that a client prints for a notification.
 #[must_use]
 pub fn notification(updated: &pb::Item, view: View) -> String {
     let updated = item(updated, view);

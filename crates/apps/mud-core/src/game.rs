@@ -131,7 +131,7 @@ pub struct Output {
     pub keep: Vec<Write>,
     /// To be shown in this order, once everything above is durable.
     pub show: Vec<(SessionId, Shown)>,
-    /// Business with coins. The answer goes to [`Game::on_banked`].
+    /// Coin transactions. The result goes to [`Game::on_banked`].
     pub bank: Vec<(Ticket, Deal, Vec<Write>)>,
     /// Sign-ins and sign-ups. The answer goes to [`Game::on_signed`].
     pub sign: Vec<(SessionId, Account)>,
@@ -338,7 +338,7 @@ impl Game {
         self.wakes.first().map(|(at, _)| *at)
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub fn on_tick(&mut self, now: Instant) {
         self.now = now;
         while let Some((at, _)) = self.wakes.first()

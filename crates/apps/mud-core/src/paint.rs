@@ -12,7 +12,7 @@ pub enum Style {
     Title,
     /// A player or NPC.
     Person,
-    /// Something.
+    /// An object.
     Thing,
     /// A way out, or something to type.
     Exit,

@@ -18,7 +18,7 @@ pub(crate) use phrases::{Phrases, fill};
 pub(crate) use rules::{Attempt, Level, Rules};
 pub(crate) use script::{Condition, Event, Lock, Trigger};
 
-/// Everything that a file says.
+/// The contents of a world file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct World {
@@ -257,10 +257,10 @@ pub(crate) enum ContestKind {
 /// The reason a world file does not load.
 #[derive(Debug, Error)]
 pub enum WorldError {
-    /// It is no TOML, or something is missing.
+    /// It is not valid TOML, or a field is missing.
     #[error("{0}")]
     Syntax(String),
-    /// It names something that isn't there, or has something twice.
+    /// It has a dangling reference or a duplicate.
     #[error("{0}")]
     Sense(String),
 }

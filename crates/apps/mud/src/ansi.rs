@@ -46,7 +46,7 @@ const fn colour(style: Style) -> &'static str {
 }
 
 impl Look {
-    /// Takes the columns of a window. Some clients say 0.
+    /// Sets the window's width. Some clients report 0.
     pub fn set_width(&mut self, columns: u16) {
         self.width = match usize::from(columns) {
             0 => WIDTH,

@@ -65,10 +65,10 @@ pub enum StartError {
     /// The same, by the accounts.
     #[error("cannot open the accounts")]
     People(#[from] PeopleError),
-    /// The system refused something.
+    /// An I/O error.
     #[error("an I/O operation failed")]
     Io(#[from] io::Error),
-    /// The program of the game has ended, and has said why.
+    /// The game's process has exited, and has printed why.
     #[error("the game process exited: {0}")]
     Ended(ExitStatus),
     /// The same, inside this process.

@@ -30,7 +30,7 @@ const DEFERRED_CENTROIDS_MIN: usize = 128;
 /// After such a step one goes without bounds, after the next such step two, up to this many.
 const PAUSE_MAX: u8 = 8;
 
-/// What a step did.
+/// The work done by one step.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Work {
     /// Points that failed their bounds.

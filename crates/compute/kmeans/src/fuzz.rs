@@ -8,11 +8,11 @@ use crate::remote::fuzz_message;
 
 pub use crate::remote::fuzz_message_samples as message_samples;
 
-/// A line that is a point, written again, is the same point.
+/// Checks that a line that parses as a point survives a round trip.
 ///
 /// # Panics
 ///
-/// When it isn't: that is what a fuzzer looks for.
+/// If the check fails, which the fuzzer reports.
 pub fn lines(bytes: &[u8]) {
     let mut row = Vec::new();
     let mut again = Vec::new();
@@ -43,12 +43,12 @@ pub fn line_samples() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// A file of points or centroids is refused, or has the same points for any division into parts.
-/// The first byte says what its name ends with.
+/// Checks that a file of points or centroids is rejected, or yields the same points however it is
+/// partitioned. The first byte selects its extension.
 ///
 /// # Panics
 ///
-/// When that isn't so, or no temporary file can be written.
+/// If the check fails, or no temporary file can be written.
 pub fn file(bytes: &[u8]) {
     let Some((what, contents)) = bytes.split_first() else {
         return;
@@ -121,12 +121,11 @@ impl Drop for Temporary {
     }
 }
 
-/// A request or an answer between processes: understood or refused, and whatever is understood
-/// travels on as the same.
+/// Checks that a request or reply is rejected, or survives an encoding round trip.
 ///
 /// # Panics
 ///
-/// When it doesn't: that is what a fuzzer looks for.
+/// If the check fails, which the fuzzer reports.
 pub fn message(bytes: &[u8]) {
     fuzz_message(bytes);
 }

@@ -36,7 +36,7 @@ const MISSING_HINT: &str = "; to accept missing values, use --missing skip or --
 /// Receives the id fields of a row, and returns false to stop.
 pub(crate) type VisitIds<'a> = dyn FnMut(&[Cow<'_, [u8]>]) -> bool + 'a;
 
-/// What is wrong with an input.
+/// An invalid input.
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
     /// A file or object could not be found or read.
@@ -59,7 +59,7 @@ pub enum InputError {
         path: String,
         /// Counted from 0, as in Python.
         row: u64,
-        /// What is wrong.
+        /// The error message.
         what: String,
     },
     /// A file as a whole can't be used.
@@ -67,7 +67,7 @@ pub enum InputError {
     File {
         /// Which file.
         path: String,
-        /// What is wrong with it.
+        /// The error message.
         what: String,
     },
     /// There is nothing to read.

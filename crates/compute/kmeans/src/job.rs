@@ -69,7 +69,7 @@ pub enum JobError {
         task: String,
         /// How often it was tried.
         attempts: u32,
-        /// What was wrong in the end.
+        /// The last error.
         last: String,
     },
     /// A worker could not be started.
@@ -127,7 +127,7 @@ pub(crate) trait Cluster {
     ) -> Result<(), JobError>;
 }
 
-/// Something that happened.
+/// A job's progress event.
 #[derive(Clone, Debug)]
 pub enum Event<'a> {
     /// The input was read.
@@ -144,11 +144,11 @@ pub enum Event<'a> {
         /// Row after row.
         centers: &'a [f64],
     },
-    /// An iteration is over.
+    /// An iteration has finished.
     Iterated {
         /// Counted from 1.
         run: u32,
-        /// What it did.
+        /// Its statistics.
         report: &'a Iteration,
         /// The new centroids.
         centers: &'a [f64],
@@ -176,7 +176,7 @@ pub struct Iteration {
     pub milliseconds: f64,
 }
 
-/// What a job found.
+/// A job's result.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// Points.
@@ -197,7 +197,7 @@ pub struct Outcome {
     pub best_run: u32,
     /// The inertia of every run.
     pub runs: Vec<f64>,
-    /// Every so many points, as they were read.
+    /// An evenly spaced sample of the points, as they were read.
     pub sample: Vec<f64>,
     /// The time of all iterations of all runs, and nothing else.
     pub iterating: Duration,

@@ -57,18 +57,18 @@ pub struct Options {
     pub mappers: usize,
     /// Partitions of the centroids, each with a reducer.
     pub reducers: usize,
-    /// The job stops after so many iterations at the latest.
+    /// The maximum number of iterations.
     pub max_iterations: u32,
-    /// The job stops when the centroids move, squared and summed, by no more than this share
-    /// of the mean variance of a coordinate. With 0 it goes on until nothing changes.
+    /// The job stops when the sum of the centroids' squared movements is at most this fraction of a
+    /// coordinate's mean variance. With 0 it runs until nothing changes.
     pub tolerance: f64,
-    /// All chance comes from it.
+    /// The seed of all randomness.
     pub seed: u64,
     /// How the first centroids are found.
     pub init: Init,
     /// The whole job is run so often, with other seeds, and the best run is kept.
     pub restarts: u32,
-    /// Use about so many rows in an iteration instead of all.
+    /// Use about this many rows per iteration instead of all.
     pub mini_batch: Option<u64>,
 }
 
@@ -89,7 +89,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Says what is wrong, if anything.
+    /// Validates the options.
     ///
     /// # Errors
     ///

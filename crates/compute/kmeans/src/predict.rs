@@ -6,7 +6,7 @@ use crate::input::Dataset;
 use crate::job::JobError;
 use crate::part::{Part, Question};
 
-/// What became of new points.
+/// The result of assigning new points.
 #[derive(Clone, Debug)]
 pub struct Prediction {
     /// The nearest centroid of every row, or [`SKIPPED`](crate::SKIPPED).

@@ -8,13 +8,13 @@ use stdx::Instant;
 use crate::id::{TaskId, WorkerId};
 use crate::message::Progress;
 
-/// What an attempt is for.
+/// The purpose of an attempt.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {
     /// To have the result.
     Regular,
-    /// To have it sooner than a slow one.
+    /// Speculative execution of a straggler.
     Backup,
     /// To compare with the result.
     Audit,

@@ -11,28 +11,28 @@ pub struct Plan {
     pub maps: u32,
     /// How many reduce tasks, at least 1.
     pub reduces: u32,
-    /// From which the tasks to audit are drawn.
+    /// The seed that selects the tasks to audit.
     pub seed: u64,
 }
 
-/// Times and budgets. Every limit that a job can run into is here.
+/// A job's timeouts and budgets: every limit that it can hit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {
-    /// A worker that is silent for so long is lost.
+    /// The heartbeat timeout after which a worker is lost.
     pub lease: Duration,
-    /// A worker whose connection broke may come back within this.
+    /// The time within which a disconnected worker may reconnect.
     pub reconnect_grace: Duration,
-    /// A coordinator that takes over gives workers so long to say what they execute, before it
-    /// gives out what no worker claims.
+    /// After a takeover, the time that workers have to report their attempts before unclaimed tasks
+    /// are reassigned.
     pub takeover_grace: Duration,
-    /// An attempt that makes no progress for so long has failed.
+    /// An attempt that makes no progress for this long has failed.
     pub stall: Duration,
-    /// An assignment that a worker doesn't mention for so long is sent again.
+    /// An assignment that a worker has not confirmed within this time is resent.
     pub resend: Duration,
-    /// How often the job looks at its clocks.
+    /// The interval at which timeouts are checked.
     pub tick: Duration,
-    /// A job without any worker ends after this.
+    /// How long a job may be without workers before it fails.
     pub no_worker: Duration,
     /// The whole job ends after this.
     pub deadline: Option<Duration>,
@@ -44,27 +44,27 @@ pub struct Config {
     pub losses_max: u32,
     /// Times that one map's output may be lost.
     pub reruns_max: u32,
-    /// Reports of readers who can't get a map's output, until it counts as lost.
+    /// The number of reported fetch failures after which a map's output counts as lost.
     pub fetch_failures_max: u32,
     /// Bad records that may be skipped in the whole job; 0 turns skipping off.
     pub skip_max: u32,
-    /// Failures at one record until it is skipped.
+    /// The number of failures at one record after which it is skipped.
     pub skip_after: u32,
     /// Copies of a straggler besides the first; 0 turns backups off.
     pub backup_copies_max: u32,
     /// An attempt younger than this gets no backup.
     pub backup_min: Duration,
-    /// One that never reported progress gets none before this.
+    /// The minimum age for a backup of an attempt that never reported progress.
     pub backup_blind: Duration,
-    /// Failures in a row until a worker is used only when no other is there.
+    /// The number of consecutive failures after which a worker is used only as a last resort.
     pub bench_after: u32,
-    /// For how long.
+    /// How long that penalty lasts.
     pub bench_for: Duration,
     /// How many of 1,000 tasks are executed once more and compared.
     pub audit_permille: u32,
-    /// Executions of one audit that may fail before it is given up.
+    /// The number of failed executions after which an audit is abandoned.
     pub audit_tries: u32,
-    /// The bug to show, for the simulator.
+    /// A planted bug, for the simulator.
     #[cfg(feature = "planted")]
     #[serde(skip)]
     pub planted: Option<crate::planted::PlantedBug>,

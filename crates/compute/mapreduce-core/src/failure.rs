@@ -12,21 +12,21 @@ pub enum Failure {
     /// The user's function returned an error, or panicked, or its program failed.
     #[error("{}{message}", whose(*certain))]
     User {
-        /// The record that it was given, if that is known.
+        /// The failing record, if known.
         record: Option<u64>,
-        /// What it said, and where.
+        /// The error message and its location.
         message: String,
-        /// Whether no other try can end otherwise: the input is wrong, or not for this job.
+        /// Whether a retry must fail too, because the input is invalid or unsuitable.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         certain: bool,
     },
-    /// The worker could not do it: its disk, its memory, its input.
+    /// The worker failed: its disk, its memory or its input.
     #[error("the worker failed: {message}")]
     Worker {
-        /// What it said.
+        /// The error message.
         message: String,
     },
-    /// What it read was not what the maps wrote.
+    /// A reduce read different data than the maps wrote.
     #[error("it read other records from map {map} than the map wrote")]
     Conservation {
         /// The map.
@@ -44,7 +44,7 @@ pub enum Failure {
     /// Its report makes no sense.
     #[error("its report is malformed: {message}")]
     Malformed {
-        /// What is wrong.
+        /// The error message.
         message: String,
     },
 }
@@ -71,7 +71,7 @@ pub enum JobError {
         /// The last failure.
         last: Failure,
     },
-    /// The workers that executed a task died, one after the other.
+    /// A task was lost with its worker too many times.
     #[error("{times} workers were lost while they executed task {task}")]
     TaskLost {
         /// The task.
@@ -79,7 +79,7 @@ pub enum JobError {
         /// How many.
         times: u32,
     },
-    /// A map's output was lost again and again.
+    /// A map's output was lost too many times.
     #[error("the output of task {task} was lost {times} times")]
     OutputLost {
         /// The task.
@@ -92,7 +92,7 @@ pub enum JobError {
     TooManyBadRecords {
         /// The limit.
         allowed: u32,
-        /// What was wrong with the last one.
+        /// The last record's error.
         #[serde(default)]
         message: String,
         /// Where.
@@ -128,10 +128,10 @@ pub enum JobError {
         /// How long.
         seconds: u64,
     },
-    /// A client asked for it.
+    /// A client killed the job.
     #[error("killed: {reason}")]
     Killed {
-        /// What they said.
+        /// The client's reason.
         reason: String,
     },
     /// The output could not be published.

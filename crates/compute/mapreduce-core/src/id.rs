@@ -12,21 +12,21 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 
-/// A worker process. Drawn at random when it starts, so that a process that was restarted
-/// is another worker: what the first one held is gone.
+/// A worker process's id. It is random, so a restarted process, which has lost its outputs, counts
+/// as a new worker.
 #[derive(
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct WorkerId(pub u64);
 
-/// Which of the two halves of a job.
+/// The map or the reduce stage.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
     /// Input to partitions.
     Map,
-    /// One partition of every map to output.
+    /// Turns one partition of every map's output into job output.
     Reduce,
 }
 
@@ -39,11 +39,11 @@ pub struct TaskId {
     pub index: u32,
 }
 
-/// One execution of a task. Unique within a job for ever, because it has the epoch of the
-/// coordinator that made it: files are named after it.
+/// One execution of a task. It includes the coordinator's epoch, so it is never reused within a
+/// job, and can name files.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct AttemptId {
-    /// Who made it.
+    /// The epoch of the coordinator that created it.
     pub epoch: Epoch,
     /// Counted by that coordinator.
     pub number: u64,

@@ -35,10 +35,10 @@ pub(crate) enum Phase {
     Fenced,
 }
 
-/// What became of a worker's message.
+/// The result of handling a worker's message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Heard {
-    /// It was taken in.
+    /// It was processed.
     Yes,
     /// The coordinator's epoch is not durable yet: a registration is kept, and answered when
     /// it is. Until then no message may be sent.
@@ -49,10 +49,10 @@ pub enum Heard {
     Unregistered,
 }
 
-/// The place of a batch in the journal was taken.
+/// The reaction to another coordinator's batch at this journal position.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Taken {
-    /// Before this coordinator had opened the journal: read it again, and recover again.
+    /// This coordinator had not opened the journal yet: reread it and recover again.
     RecoverAgain,
     /// Another coordinator took over.
     Fenced,
@@ -162,7 +162,7 @@ impl Job {
         self.step();
     }
 
-    /// When the job wants to look at its clocks again.
+    /// When the job's timeouts must next be checked.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let asleep = self.is_over() || matches!(self.phase, Phase::Fenced);
@@ -184,7 +184,7 @@ impl Job {
         self.step();
     }
 
-    /// The place of the batch at `seq` holds another coordinator's batch.
+    /// Handles a conflict: journal position `seq` holds another coordinator's batch.
     pub fn on_journal_taken(&mut self, now: Instant, seq: u64) -> Taken {
         self.now = now;
         if crate::planted::planted!(self.config, ConflictIgnored) {
@@ -223,7 +223,7 @@ impl Job {
         self.step();
     }
 
-    /// What is to be done next, in order.
+    /// The next action for the driver.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }

@@ -14,25 +14,25 @@ use stdx::Instant;
 
 use crate::config::Config;
 
-/// What the key holds.
+/// The value of the leader key.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Term {
-    /// Drawn at random by each process that would lead.
+    /// A random id of the candidate process.
     pub owner: u64,
-    /// Where it is, for people.
+    /// Its address, for display.
     pub address: String,
-    /// How often it was written since its owner took it.
+    /// The number of renewals by this owner.
     pub renewed: u64,
 }
 
-/// How often the leader writes, and how long others wait.
+/// The renewal interval and the timeout of the leader's lease.
 #[derive(Clone, Debug)]
 pub struct LeaderTimes {
     /// How often the key is written.
     pub renew: Duration,
-    /// A leader that didn't write for so long is replaced, and gives up by itself.
+    /// A leader that has not renewed for this long is replaced, and steps down.
     pub patience: Duration,
-    /// The bug to show, for the simulator.
+    /// A planted bug, for the simulator.
     #[cfg(feature = "planted")]
     pub planted: Option<crate::planted::PlantedBug>,
 }
@@ -49,7 +49,7 @@ impl LeaderTimes {
         }
     }
 
-    /// With the bug that a job's configuration shows: nothing, outside of the simulator.
+    /// Copies the planted bug from a job's configuration. It has no effect outside the simulator.
     #[must_use]
     pub fn planted_like(self, config: &Config) -> Self {
         #[cfg(feature = "planted")]
@@ -69,11 +69,11 @@ impl LeaderTimes {
 /// A question to the store.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Ask {
-    /// What does the key hold?
+    /// Read the key.
     Read,
-    /// Write this if the key has this version; if it is absent, where there is none.
+    /// Write the key if it has this version or, without a version, if it is absent.
     Write {
-        /// What to write.
+        /// The new value.
         term: Term,
         /// On which condition.
         expected: Option<u64>,
@@ -83,7 +83,7 @@ pub enum Ask {
 /// The store's answer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// To a read: the key's version, and what it holds.
+    /// The result of a read: the key's version and value.
     Found(Option<(u64, Term)>),
     /// It is written: the key's new version.
     Written(u64),
@@ -93,14 +93,14 @@ pub enum Answer {
     Failed,
 }
 
-/// Where one that would lead stands.
+/// A coordinator's role in the leader election.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Standing {
     /// Another coordinator leads, or none does yet.
     Waiting,
     /// This one leads.
     Leads,
-    /// This one has led. It can start again as another owner.
+    /// This one has lost leadership. It can start again as another owner.
     Deposed,
 }
 
@@ -155,7 +155,7 @@ impl Leadership {
         }
     }
 
-    /// What to ask now; nothing while a question is in flight.
+    /// The next request to the store; `None` while one is in flight.
     pub fn poll_ask(&mut self, now: Instant) -> Option<Ask> {
         if let State::Leading { confirmed, .. } = self.state
             && now >= confirmed.after(self.times.patience)
@@ -187,8 +187,7 @@ impl Leadership {
         Some(ask)
     }
 
-    /// The answer to the question that was in flight; one to an earlier question must not be
-    /// given.
+    /// Handles the reply to the request in flight. Replies to earlier requests must not be passed.
     pub fn on_answer(&mut self, now: Instant, answer: Answer) {
         let Some(asked) = self.asked.take() else {
             return;
@@ -276,12 +275,13 @@ impl Leadership {
         self.ask_at = asked.after(self.times.renew);
     }
 
-    /// Leads no more: its journal was taken, or it couldn't say for too long that it leads.
+    /// Steps down, because another coordinator wrote to the journal or renewals failed for too
+    /// long.
     pub fn resign(&mut self) {
         self.state = State::Deposed;
     }
 
-    /// Where it stands.
+    /// The current role.
     #[must_use]
     pub const fn standing(&self) -> Standing {
         match self.state {
@@ -291,7 +291,7 @@ impl Leadership {
         }
     }
 
-    /// When [`Leadership::poll_ask`] wants to be called, if no answer comes before.
+    /// When to call [`Leadership::poll_ask`] if no reply arrives first.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {

@@ -8,7 +8,7 @@ use crate::id::{AttemptId, TaskId, WorkerId};
 use crate::receipt::Receipt;
 use crate::record::{Batch, MapDone, Outcome, ReduceDone, Tally};
 
-/// What a completed attempt says of itself.
+/// A completed attempt's report.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Report {
@@ -25,11 +25,11 @@ pub struct Held {
     pub attempt: AttemptId,
     /// Its task.
     pub task: TaskId,
-    /// What the worker has of it.
+    /// The attempt's state on the worker.
     pub state: HeldState,
 }
 
-/// What a worker has of an attempt.
+/// An attempt's state on a worker.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HeldState {
@@ -48,7 +48,7 @@ pub struct Progress {
     pub records: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// What the job's code last said of itself.
+    /// The status text last set by the job's code.
     pub status: String,
 }
 
@@ -61,27 +61,27 @@ impl From<f64> for Progress {
     }
 }
 
-/// What a worker says.
+/// A message from a worker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FromWorker {
-    /// It is here; also after its connection broke, or the coordinator was replaced.
+    /// Registers the worker, also after a reconnection or a change of coordinator.
     Register {
-        /// Attempts that it executes at once.
+        /// The number of attempts that it runs concurrently.
         slots: u32,
-        /// What it has.
+        /// Its running attempts and stored outputs.
         held: Vec<Held>,
     },
-    /// It is alive, and this is what it executes.
+    /// A heartbeat.
     Status {
-        /// All that it executes.
+        /// All running attempts.
         running: Vec<(AttemptId, Progress)>,
     },
     /// An attempt is done. Repeated until it is acknowledged.
     Finished {
         /// Which.
         attempt: AttemptId,
-        /// What it says.
+        /// The attempt's report.
         report: Report,
     },
     /// An attempt failed. Repeated until it is acknowledged.
@@ -91,16 +91,16 @@ pub enum FromWorker {
         /// Why.
         failure: Failure,
     },
-    /// A reduce can't get a map's output; it waits for another source.
+    /// A reduce cannot fetch a map's output, and waits for another source.
     FetchFailed {
         /// The reduce.
         attempt: AttemptId,
         /// The map.
         map: u32,
-        /// Which execution of the map was asked for.
+        /// The map attempt that it tried to fetch from.
         source: AttemptId,
     },
-    /// It wants to leave: no more work, please.
+    /// The worker is draining, and accepts no more work.
     Draining,
 }
 
@@ -111,9 +111,9 @@ pub struct Source {
     pub map: u32,
     /// The winner.
     pub attempt: AttemptId,
-    /// Who has it.
+    /// The worker that holds the output.
     pub worker: WorkerId,
-    /// What it has for this reduce.
+    /// The tally of this reduce's partition.
     pub tally: Tally,
 }
 
@@ -130,7 +130,7 @@ pub struct Assignment {
     pub sources: Vec<Source>,
 }
 
-/// What the job says to a worker.
+/// A message to a worker.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ToWorker {
@@ -148,55 +148,55 @@ pub enum ToWorker {
         /// Which.
         attempt: AttemptId,
     },
-    /// The report arrived and is not needed, or the output isn't any more: its files can go.
+    /// The attempt's output is not or no longer needed: delete its files.
     Discard {
         /// Which.
         attempt: AttemptId,
     },
-    /// A map's output is to be had elsewhere.
+    /// A map's output has a new location.
     Moved {
-        /// The reduce that wants to know.
+        /// The reduce that reads it.
         attempt: AttemptId,
         /// Where.
         source: Source,
     },
     /// Nothing that this worker has is needed: a draining worker can leave.
     Released,
-    /// The job is over: everything can go.
+    /// The job has ended: delete all its files.
     Close,
 }
 
-/// What the driver is to do.
+/// An action for the driver.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Send a message. It may get lost.
     Send {
-        /// To whom.
+        /// The worker.
         worker: WorkerId,
-        /// What.
+        /// The message.
         message: ToWorker,
     },
-    /// Make a batch durable at this place of the journal if nothing is there, then call
-    /// [`Job::on_journaled`](crate::Job::on_journaled). There is one at a time.
+    /// Durably write a batch at this journal position if it is empty, then call
+    /// [`Job::on_journaled`](crate::Job::on_journaled). Only one is in flight at a time.
     Journal {
         /// The place.
         seq: u64,
-        /// What.
+        /// The batch.
         batch: Batch,
     },
-    /// Publish the output that the receipt names, once and for all, then call
+    /// Publish the output that the receipt names, irrevocably, then call
     /// [`Job::on_published`](crate::Job::on_published).
     Publish(Box<Receipt>),
-    /// This attempt of a reduce will never be a result: its file can go.
+    /// This reduce attempt will never be committed: delete its file.
     Remove {
         /// Which.
         attempt: AttemptId,
         /// Of which task.
         task: TaskId,
     },
-    /// Something to tell people.
+    /// An event to log.
     Tell(Event),
-    /// The job is over, durably.
+    /// The job's end is durable.
     Ended(Outcome),
 }
 
@@ -217,13 +217,13 @@ pub enum How {
     Failed(Failure),
 }
 
-/// Something that people want to know.
+/// An event for logs and progress displays.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
     /// A worker is here.
     Joined(WorkerId),
-    /// A worker is gone.
+    /// A worker was lost.
     Lost(WorkerId),
     /// A worker failed so often that others are preferred.
     Benched(WorkerId),
@@ -233,23 +233,23 @@ pub enum Event {
         attempt: AttemptId,
         /// Of which task.
         task: TaskId,
-        /// To whom.
+        /// The worker.
         worker: WorkerId,
-        /// What for.
+        /// The attempt's purpose.
         purpose: Purpose,
     },
-    /// An attempt has reported, and its slot is free; what becomes of it follows.
+    /// An attempt has reported, and its slot is free. Its outcome follows.
     Reported {
         /// Which.
         attempt: AttemptId,
     },
-    /// An attempt is over.
+    /// An attempt has ended.
     Done {
         /// Which.
         attempt: AttemptId,
         /// Of which task.
         task: TaskId,
-        /// Who had it.
+        /// The worker that ran it.
         worker: WorkerId,
         /// How.
         how: How,

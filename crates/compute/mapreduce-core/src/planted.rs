@@ -11,21 +11,21 @@ pub enum PlantedBug {
     DoubleCommit,
     /// Completed maps whose output died with their worker are not executed again.
     LostReexecution,
-    /// What waits for the journal is acted on as if it were durable.
+    /// Records are acted on before they are durable in the journal.
     EarlyVisibility,
-    /// The report of an attempt that was given up becomes the result.
+    /// The report of an abandoned attempt becomes the result.
     ZombieAccepted,
     /// Counters of all executions are added up, not only those of winners.
     LoserCounters,
-    /// A coordinator whose place in the journal was taken goes on.
+    /// A coordinator continues after a journal conflict.
     ConflictIgnored,
     /// Two executions that differ are not noticed.
     MismatchIgnored,
-    /// A reduce is believed that read something else than the maps wrote.
+    /// A reduce is accepted although it read different data than the maps wrote.
     ConservationUnchecked,
-    /// A coordinator speaks before its epoch is durable.
+    /// A coordinator sends messages before its epoch is durable.
     SpeaksEarly,
-    /// A standby takes over from a leader that lives.
+    /// A standby takes over from a live leader.
     ImpatientStandby,
 }
 

@@ -10,31 +10,31 @@ use crate::job::Job;
 use crate::message::Report;
 use crate::record::{MapDone, ReduceDone, Tally};
 
-/// A task that was executed once more, and whether it gave the same.
+/// An audit: a task's re-execution, and whether its result matched.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct AuditNote {
     /// The task.
     pub task: TaskId,
     /// The execution that was compared.
     pub attempt: AttemptId,
-    /// Who executed it.
+    /// The worker that ran it.
     pub worker: WorkerId,
     /// Whether the digests were equal.
     pub same: bool,
 }
 
-/// The winner of a task, and what it says.
+/// A task's committed attempt and its report.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct TaskReceipt<D> {
     /// The winner.
     pub attempt: AttemptId,
-    /// Who executed it.
+    /// The worker that ran it.
     pub worker: WorkerId,
-    /// What it says.
+    /// The report.
     pub done: D,
 }
 
-/// What a job did, in numbers.
+/// The verifiable record of a job's inputs, tasks and outputs.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Receipt {
     /// The version of this format: 1.
@@ -55,14 +55,14 @@ pub struct Receipt {
     pub failures: u64,
 }
 
-/// What the check of a receipt found.
+/// The totals of a verified receipt.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
 pub struct Verdict {
-    /// All that was read.
+    /// All input.
     pub input: Tally,
-    /// All that went from maps to reduces.
+    /// All shuffled data.
     pub shuffled: Tally,
-    /// All that was written.
+    /// All output.
     pub output: Tally,
     /// Pairs of a map and a reduce that were compared.
     pub edges: u64,
@@ -70,12 +70,12 @@ pub struct Verdict {
     pub audits: u64,
 }
 
-/// Checks that a receipt is consistent: everything that a map wrote was read by the reduce
-/// that it was for, the counters add up, no audit failed.
+/// Checks that a receipt is consistent: everything that a map wrote was read by the reduce that it
+/// was for, the counters add up, no audit failed.
 ///
 /// # Errors
 ///
-/// What doesn't hold.
+/// The first inconsistency.
 pub fn check(receipt: &Receipt) -> Result<Verdict, String> {
     let Receipt { plan, .. } = receipt;
     if receipt.version != 1 {
@@ -151,7 +151,7 @@ impl Report {
 }
 
 impl Job {
-    /// What is known by now; complete once every task is committed.
+    /// The receipt so far; complete once every task is committed.
     #[must_use]
     pub fn receipt(&self) -> Receipt {
         let mut receipt = Receipt {

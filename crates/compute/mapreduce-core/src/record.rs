@@ -43,12 +43,12 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
-/// How much of something there is, and which.
+/// The count, size and digest of a set of records.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Tally {
     /// Records.
     pub records: u64,
-    /// Bytes; as stored, so that they are no part of a comparison.
+    /// The stored size, which comparisons ignore.
     pub bytes: u64,
     /// Of the records.
     pub digest: Digest,
@@ -72,16 +72,16 @@ impl Tally {
     }
 }
 
-/// What a completed map says of itself.
+/// A completed map's report.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct MapDone {
-    /// What it read.
+    /// Its input.
     pub input: Tally,
-    /// Of a map that reads several files: a number for each, by which one that changed later is
-    /// found.
+    /// For a map with several input files: a short checksum of each, to identify one that changes
+    /// later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marks: Vec<u32>,
-    /// What it has for each reduce.
+    /// Its output for each reduce.
     pub extents: Vec<Tally>,
     /// Records that were left out because the job allows it.
     pub skipped: Vec<u64>,
@@ -89,7 +89,7 @@ pub struct MapDone {
     pub counters: BTreeMap<String, i64>,
 }
 
-/// What a reduce took from one map.
+/// A reduce's input from one map.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Consumed {
     /// Which map.
@@ -100,14 +100,14 @@ pub struct Consumed {
     pub digest: Digest,
 }
 
-/// What a completed reduce says of itself.
+/// A completed reduce's report.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ReduceDone {
-    /// What it wrote.
+    /// Its output.
     pub output: Tally,
     /// The file that it wrote, by its name among the attempts' files.
     pub file: String,
-    /// What it took from every map.
+    /// Its input from each map.
     pub consumed: Vec<Consumed>,
     /// The user's counters and ours.
     pub counters: BTreeMap<String, i64>,
@@ -119,7 +119,7 @@ pub struct ReduceDone {
 pub enum Outcome {
     /// Its output is published.
     Succeeded,
-    /// It has no output, and this is why.
+    /// The job failed and has no output.
     Failed(JobError),
 }
 
@@ -127,7 +127,7 @@ pub enum Outcome {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Record {
-    /// A coordinator begins. `owner` tells two of them that chose one epoch apart.
+    /// A coordinator takes over. `owner` distinguishes two that chose the same epoch.
     Opened {
         /// Its epoch.
         epoch: Epoch,
@@ -140,9 +140,9 @@ pub enum Record {
         task: TaskId,
         /// The winner.
         attempt: AttemptId,
-        /// Who executed it.
+        /// The worker that ran it.
         worker: WorkerId,
-        /// What it says.
+        /// The report.
         done: crate::message::Report,
     },
     /// The output of a committed map is gone; the next commit takes its place.
@@ -158,7 +158,7 @@ pub enum Record {
         task: TaskId,
         /// The attempt.
         attempt: AttemptId,
-        /// Who executed it.
+        /// The worker that ran it.
         worker: WorkerId,
         /// How.
         failure: Failure,
@@ -176,7 +176,7 @@ pub enum Record {
         task: TaskId,
         /// The execution that was compared.
         attempt: AttemptId,
-        /// Who executed it; the winner's worker if there was no other.
+        /// The worker that ran it: the winner's only if there was no other.
         worker: WorkerId,
         /// Whether the digests were equal.
         same: bool,
@@ -207,9 +207,9 @@ impl Record {
 /// Records that become durable together, as one value in the journal.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Batch {
-    /// Who wrote it.
+    /// The writer's epoch.
     pub epoch: Epoch,
-    /// Drawn at random by the coordinator that wrote it.
+    /// The writer's random id.
     pub owner: u64,
     /// In order.
     pub records: Vec<Record>,

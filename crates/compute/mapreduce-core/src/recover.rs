@@ -15,10 +15,10 @@ use crate::task::{Audit, Task, Winner};
 use crate::worker::{Reach, Worker};
 
 impl Job {
-    /// A job whose journal holds `journal`, in order from place 0; a new one if that is empty.
+    /// Recovers a job from its journal, in order from position 0; a new job if that is empty.
     ///
-    /// Nothing happens before the journal has this coordinator's first batch. `owner` is
-    /// drawn at random by each process that wants to be the coordinator.
+    /// Nothing happens until this coordinator's first batch is durable. `owner` is a random id of
+    /// the process.
     #[must_use]
     pub fn open(config: Config, plan: Plan, journal: &[Batch], owner: u64, now: Instant) -> Self {
         let mut prng = Prng::from_seed(plan.seed);

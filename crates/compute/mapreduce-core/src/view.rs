@@ -11,7 +11,7 @@ use crate::message::{Progress, Report};
 use crate::task::Task;
 use crate::worker::Reach;
 
-/// How a stage stands.
+/// A stage's progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StageView {
     /// Tasks.
@@ -20,7 +20,7 @@ pub struct StageView {
     pub done: u32,
     /// Executions that run.
     pub running: u32,
-    /// All of them, in tasks: those done and parts of those that run.
+    /// Progress in tasks, including fractions of the running ones.
     pub progress: f64,
     /// Records that maps have read, or reduces written.
     pub records: u64,
@@ -35,9 +35,9 @@ pub struct AttemptView {
     pub attempt: AttemptId,
     /// Its task.
     pub task: TaskId,
-    /// Who executes it.
+    /// The worker that runs it.
     pub worker: WorkerId,
-    /// What for.
+    /// The attempt's purpose.
     pub purpose: Purpose,
     /// How far it is.
     pub progress: Progress,
@@ -58,7 +58,7 @@ pub struct WorkerView {
     pub running: u32,
 }
 
-/// How a job stands.
+/// A job's progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct View {
     /// The coordinator's epoch.
@@ -69,7 +69,7 @@ pub struct View {
     pub maps: StageView,
     /// The reduces.
     pub reduces: StageView,
-    /// All that runs.
+    /// All running attempts.
     pub attempts: Vec<AttemptView>,
     /// All workers that were ever there.
     pub workers: Vec<WorkerView>,
@@ -80,7 +80,7 @@ pub struct View {
 }
 
 impl Job {
-    /// How the job stands.
+    /// The job's progress.
     #[must_use]
     pub fn view(&self) -> View {
         let phase = match self.phase {

@@ -95,7 +95,7 @@ impl Worker {
 }
 
 impl Job {
-    /// A worker's connection broke. It is lost unless it comes back in a moment.
+    /// Handles a worker's disconnection. It is lost unless it reconnects within the grace period.
     pub fn on_disconnected(&mut self, now: Instant, worker: WorkerId) {
         self.now = now;
         self.early.remove(&worker);

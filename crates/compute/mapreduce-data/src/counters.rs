@@ -14,7 +14,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Adds to a counter; past a limit of names, those that are new are counted under
+    /// Adds to a counter; beyond the limit on counters, new names are counted under
     /// `engine:counters dropped`.
     pub fn add(&mut self, group: &str, name: &str, amount: i64) {
         let mut key = format!("{group}:{name}");

@@ -29,7 +29,7 @@ impl Digest {
         Self::of_joined(&joined, key.len())
     }
 
-    /// Of one record whose key and value lie one behind the other.
+    /// The digest of one record whose key and value are contiguous.
     #[inline]
     #[must_use]
     pub fn of_joined(record: &[u8], key_len: usize) -> Self {
@@ -67,7 +67,7 @@ impl Digest {
         self.0.to_le_bytes()
     }
 
-    /// A part of it that takes little room: enough to find the one that changed among a thousand.
+    /// A 32-bit checksum: enough to identify the changed file among a thousand.
     #[must_use]
     pub const fn mark(self) -> u32 {
         let [a, b, c, d, ..] = self.0.to_le_bytes();
@@ -108,7 +108,7 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
-/// The digest of bytes in their order, however they are cut into pieces.
+/// An order-dependent digest of a byte stream, independent of its chunking.
 #[derive(Clone)]
 pub struct StreamDigest {
     hasher: Box<Xxh3>,
@@ -140,14 +140,15 @@ impl StreamDigest {
         self.hasher.update(bytes);
     }
 
-    /// Of all bytes so far. Digests of different streams may be added like those of records.
+    /// The digest of all bytes so far. Digests of different streams may be added like those of
+    /// records.
     #[must_use]
     pub fn finish(&self) -> Digest {
         Digest(self.hasher.digest128())
     }
 }
 
-/// FNV-1a with 32 bits and without the sign: which partition a key is in, forever.
+/// 32-bit FNV-1a without the sign bit. It determines a key's partition, so it must never change.
 #[inline]
 #[must_use]
 pub fn key_hash(key: &[u8]) -> u32 {

@@ -33,7 +33,7 @@ pub enum InputError {
         location: String,
         /// Where, counted in decompressed bytes.
         offset: u64,
-        /// What is wrong.
+        /// The error message.
         reason: String,
     },
     /// A record is longer than [`crate::limits::RECORD_BYTES_MAX`].
@@ -46,12 +46,12 @@ pub enum InputError {
         /// The limit.
         limit: usize,
     },
-    /// This build or this format can't do it.
+    /// This build or this format does not support the operation.
     #[error("{location}: {reason}")]
     Unsupported {
         /// Which input.
         location: String,
-        /// What can't be done, and what could be instead.
+        /// The unsupported operation, and an alternative.
         reason: String,
     },
     /// More splits than [`crate::limits::SPLITS_MAX`].
@@ -70,7 +70,7 @@ impl InputError {
         }
     }
 
-    /// What can be done, where that is known.
+    /// A suggested remedy, if any.
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
         let Self::Io { source, .. } = self else {
@@ -79,7 +79,7 @@ impl InputError {
         source.get_ref()?.downcast_ref::<StorageError>()?.advice()
     }
 
-    /// Whether the input itself is wrong, so that no other try and no other machine reads it.
+    /// Whether the input itself is invalid, so that no retry on any machine can succeed.
     #[must_use]
     pub fn is_lasting(&self) -> bool {
         match self {
@@ -110,7 +110,7 @@ pub enum UserError {
     /// A function returned an error.
     #[error("{0}")]
     Failed(String),
-    /// The record isn't what its format says: the function was not called.
+    /// The record does not match its format; the function was not called.
     #[error("{0}")]
     Input(String),
     /// A function panicked.
@@ -132,7 +132,7 @@ pub enum UserError {
         command: String,
         /// Exit code or signal.
         status: String,
-        /// The last of what it wrote to standard error.
+        /// The tail of its standard error.
         stderr: String,
     },
     /// The engine stopped the function; it has the reason itself.
@@ -147,32 +147,32 @@ impl UserError {
     }
 }
 
-/// What [`crate::Emit`], [`crate::Values`] and [`crate::Output`] answer when the task can't go on:
-/// return it. The task ends with the real reason, which the engine kept.
+/// The error of [`crate::Emit`], [`crate::Values`] and [`crate::Output`] when the task must stop.
+/// Propagate it: the engine has kept the real cause.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("the task was stopped")]
 pub struct Stopped;
 
-/// A run file, or an extent of one, is not what was written.
+/// A run file or one of its extents is corrupt.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error("a run of the shuffle is corrupt at byte {offset}: {reason}")]
 pub struct CorruptError {
     /// Where, counted from the start of the extent.
     pub offset: u64,
-    /// What is wrong.
+    /// The error message.
     pub reason: String,
 }
 
-/// Why a map task's output can't be had.
+/// Why a map task's output is unavailable.
 #[derive(Debug, Error)]
 pub enum SourceError {
     /// It can't be fetched.
     #[error("cannot fetch it")]
     Io(#[source] io::Error),
-    /// It came damaged.
+    /// It is corrupt.
     #[error(transparent)]
     Corrupt(#[from] CorruptError),
-    /// It came whole, but it isn't what the map task reported.
+    /// It is intact, but differs from the map task's report.
     #[error("it has {found}, but the map task reported {expected}")]
     Differs {
         /// Records and digest as reported.
@@ -191,9 +191,8 @@ pub enum TaskError {
     /// The user's code failed.
     #[error("the user's code failed{}", at(*record))]
     User {
-        /// The position of the record (in its split's decompressed bytes, as in
-        /// [`crate::Record::position`]) that it was given, where that is known: what
-        /// [`crate::MapTask::skip`] takes.
+        /// The position of the failing record in its split's decompressed bytes, if known: see
+        /// [`crate::Record::position`] and [`crate::MapTask::skip`].
         record: Option<u64>,
         /// How.
         #[source]
@@ -204,13 +203,13 @@ pub enum TaskError {
     Disk {
         /// Which file.
         path: PathBuf,
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
         /// Why.
         #[source]
         source: io::Error,
     },
-    /// A spilled run is not what was written.
+    /// A spilled run is corrupt.
     #[error("{}", path.display())]
     Corrupt {
         /// Which file.
@@ -219,16 +218,16 @@ pub enum TaskError {
         #[source]
         source: CorruptError,
     },
-    /// The output of a map task can't be had: fetch it again, or run that task again.
+    /// A map task's output is unavailable: fetch it again, or rerun that task.
     #[error("the output of map task {map_task}")]
     Source {
-        /// Whose output.
+        /// The map task.
         map_task: u32,
         /// Why.
         #[source]
         source: SourceError,
     },
-    /// Something is larger than a limit.
+    /// A size limit is exceeded.
     #[error("{what} has {size} bytes, and the limit is {limit}")]
     Limit {
         /// What is too large.
@@ -238,10 +237,10 @@ pub enum TaskError {
         /// The limit.
         limit: u64,
     },
-    /// The task can't run as it was described.
+    /// The task's specification is invalid.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// The result can't be put where it belongs.
+    /// The output cannot be stored.
     #[error("the result can't be stored")]
     Storage(#[source] StorageError),
     /// [`crate::Cancel`] was called.
@@ -287,25 +286,25 @@ impl TaskError {
     }
 }
 
-/// A job can't be what was asked for.
+/// An invalid job specification.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum SpecError {
     /// There is no such job.
     #[error("there is no job named `{name}`; there are {known}")]
     Unknown {
-        /// As asked for.
+        /// The requested name.
         name: String,
-        /// Those that exist.
+        /// The known names.
         known: String,
     },
-    /// An argument is missing, unknown, or has a value that it can't have.
+    /// An argument is missing, unknown or invalid.
     #[error("its argument `{argument}`: {reason}")]
     Argument {
         /// Which job.
         job: String,
         /// Which argument.
         argument: String,
-        /// What is wrong with it.
+        /// The error message.
         reason: String,
     },
     /// A command line can't be split into words.
@@ -313,10 +312,10 @@ pub enum SpecError {
     CommandLine {
         /// As given.
         command: String,
-        /// What is wrong with it.
+        /// The error message.
         reason: String,
     },
-    /// A number of a task is out of its bounds.
+    /// A task's parameter is out of range.
     #[error("{0}")]
     Task(String),
 }

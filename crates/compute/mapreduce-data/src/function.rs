@@ -24,20 +24,20 @@ pub struct Record<'a> {
     /// Where the record starts in the file's decompressed bytes; in Parquet, in its split's
     /// rows as lines of JSON.
     pub position: u64,
-    /// The line without its end, or the row as JSON.
+    /// The line without its terminator, or the row as JSON.
     pub bytes: &'a [u8],
 }
 
-/// Makes pairs of records.
+/// Maps records to key/value pairs.
 pub trait Mapper {
     /// Called once for each record, in the order of the split.
     ///
     /// # Errors
     ///
-    /// What the function itself finds wrong, or [`Stopped`] as it came from `out`.
+    /// The function's own error, or [`Stopped`] from `out`.
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError>;
 
-    /// Maps some records. After an error, `rows` starts behind the record that failed.
+    /// Maps some records. After an error, `rows` starts after the record that failed.
     ///
     /// # Errors
     ///
@@ -59,7 +59,7 @@ pub trait Mapper {
         None
     }
 
-    /// Maps some rows of a batch. After an error, `rows` starts behind the row that failed.
+    /// Maps some rows of a batch. After an error, `rows` starts after the row that failed.
     ///
     /// # Errors
     ///
@@ -97,8 +97,8 @@ pub trait Mapper {
     }
 }
 
-/// A faster way to the same pairs, for mappers that do not care where lines end: it is given large
-/// pieces of text that consist of whole lines. See [`Job::block_mapper`].
+/// A faster mapper for jobs that ignore line boundaries: it receives large blocks of whole lines.
+/// See [`Job::block_mapper`].
 pub trait BlockMapper {
     /// Called with the next lines.
     ///
@@ -115,13 +115,13 @@ pub trait BlockMapper {
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError>;
 }
 
-/// Takes the pairs of a mapper.
+/// Collects a mapper's pairs.
 pub trait Emit {
-    /// Takes a pair.
+    /// Emits a pair.
     ///
     /// # Errors
     ///
-    /// When the task can't go on: return it.
+    /// If the task must stop. Propagate the error.
     fn emit(&mut self, key: &[u8], value: &[u8]) -> Result<(), Stopped>;
 
     /// Gives the mapper most of the task's memory for the rest of the task, and returns how many
@@ -134,17 +134,17 @@ pub trait Emit {
     /// Adds to a counter of the task.
     fn count(&mut self, group: &str, name: &str, amount: i64);
 
-    /// Says what the task is at, for those who watch it.
+    /// Sets the task's status text.
     fn status(&mut self, text: &str);
 }
 
-/// Makes output of a key and its values.
+/// Reduces a key and its values to output.
 pub trait Reducer {
     /// Called once for each key, in increasing order.
     ///
     /// # Errors
     ///
-    /// What the function itself finds wrong, or [`Stopped`] as it came from `values` or `out`.
+    /// The function's own error, or [`Stopped`] from `values` or `out`.
     fn reduce(
         &mut self,
         key: &[u8],
@@ -163,39 +163,39 @@ pub trait Reducer {
     }
 }
 
-/// The values of one key, by map task and then in the order in which they were emitted. Those that
-/// a reducer leaves are skipped.
+/// The values of one key, by map task and then in the order in which they were emitted. Values that
+/// a reducer does not read are skipped.
 pub trait Values {
     /// The next value, or `None` after the last.
     ///
     /// # Errors
     ///
-    /// When the task can't go on: return it.
+    /// If the task must stop. Propagate the error.
     fn next(&mut self) -> Result<Option<&[u8]>, Stopped>;
 }
 
-/// Takes the output of a reducer.
+/// Collects a reducer's output.
 pub trait Output {
     /// Writes `key`, the separator, `value` and a line feed; without the separator where the value
     /// is empty.
     ///
     /// # Errors
     ///
-    /// When the task can't go on: return it.
+    /// If the task must stop. Propagate the error.
     fn write(&mut self, key: &[u8], value: &[u8]) -> Result<(), Stopped>;
 
     /// Writes a line as it is.
     ///
     /// # Errors
     ///
-    /// When the task can't go on: return it.
+    /// If the task must stop. Propagate the error.
     fn write_line(&mut self, line: &[u8]) -> Result<(), Stopped>;
 
     /// Writes the line that these parts form.
     ///
     /// # Errors
     ///
-    /// When the task can't go on: return it.
+    /// If the task must stop. Propagate the error.
     #[doc(hidden)]
     fn write_parts(&mut self, parts: &[&[u8]]) -> Result<(), Stopped> {
         self.write_line(&parts.concat())
@@ -216,20 +216,20 @@ pub trait Output {
     /// Adds to a counter of the task.
     fn count(&mut self, group: &str, name: &str, amount: i64);
 
-    /// Says what the task is at, for those who watch it.
+    /// Sets the task's status text.
     fn status(&mut self, text: &str);
 }
 
-/// Merges the values of one key early, on the map side, so that fewer travel.
+/// Merges the values of one key early, on the map side, to reduce the shuffle.
 ///
 /// It must be associative, and it is called with the values in their order. It may run any number
 /// of times, or not at all.
 pub trait Combiner {
-    /// Merges `value` into `into`, which holds what was merged before (at first: a value).
+    /// Merges `value` into the accumulator `into`, which starts as the first value.
     ///
     /// # Errors
     ///
-    /// What the function itself finds wrong.
+    /// The function's own error.
     fn merge(&mut self, key: &[u8], into: &mut Vec<u8>, value: &[u8]) -> Result<(), UserError>;
 }
 
@@ -250,7 +250,7 @@ impl Partitioner for HashPartitioner {
     }
 }
 
-/// What a task tells the functions that it makes.
+/// The context in which a task creates its functions.
 #[derive(Clone, Debug)]
 pub struct TaskContext {
     /// The number of the map task, or of the partition.
@@ -259,7 +259,7 @@ pub struct TaskContext {
     pub partitions: u32,
     /// The attempt's own directory.
     pub dir: PathBuf,
-    /// Whether the task is to stop: for functions that wait.
+    /// The cancellation signal, for functions that wait.
     pub cancel: Cancel,
 }
 
@@ -269,7 +269,7 @@ pub struct TaskContext {
 pub struct InputPlan<'a> {
     /// In the order of inputs and file names.
     pub splits: &'a [Split],
-    /// What the user said about headers.
+    /// The user's header option.
     pub header: Header,
     /// Whether the user chose the format, instead of leaving it to the file names.
     pub is_format_chosen: bool,
@@ -301,7 +301,7 @@ impl InputPlan<'_> {
     }
 }
 
-/// A job: makes the functions of its tasks.
+/// A job: the factory of its tasks' functions.
 pub trait Job: Debug + Send + Sync {
     /// The mapper of one map task.
     ///
@@ -378,8 +378,8 @@ pub trait Job: Debug + Send + Sync {
         Ok((plan.lines()?, Args::new()))
     }
 
-    /// Called once, before the first task, where a job has to look at its inputs (a total order
-    /// needs a sample of the keys). What it returns is added to the arguments that all tasks get.
+    /// Called once, before the first task, for jobs that must inspect their inputs (a total order
+    /// needs a sample of the keys). Its result is added to the arguments that all tasks get.
     ///
     /// # Errors
     ///

@@ -11,12 +11,12 @@ use crate::split::{Compression, CsvOptions, Format, Split};
 use crate::streaming::{self, Errors, Sink};
 use crate::task::ShuffleCompression;
 
-/// An extent is refused, or its pairs can be written and read again; and what the pairs' reader
-/// accepts, the blocks' reader accepts too.
+/// Checks that an extent is rejected or survives a round trip, and that the block reader accepts
+/// whatever the pair reader does.
 ///
 /// # Panics
 ///
-/// When that isn't so: that is what a fuzzer looks for.
+/// If a check fails, which the fuzzer reports.
 pub fn extent(bytes: &[u8]) {
     let mut cursor = Cursor::in_memory(bytes.to_vec(), Check::Digest);
     let mut pairs = Vec::new();
@@ -94,12 +94,12 @@ impl Sink for Heard {
     }
 }
 
-/// What a program writes to its outputs reads the same however it is cut into pieces. The first
-/// byte says how. The bytes are tried as a command line, as fields and as words as well.
+/// Checks that a program's output parses the same in any chunking, which the first byte selects.
+/// The bytes are also parsed as a command line, as fields and as words.
 ///
 /// # Panics
 ///
-/// When that isn't so: that is what a fuzzer looks for.
+/// If a check fails, which the fuzzer reports.
 pub fn streaming(bytes: &[u8]) {
     let Some((cut, text)) = bytes.split_first() else {
         return;
@@ -130,7 +130,7 @@ pub fn streaming(bytes: &[u8]) {
     }
 }
 
-/// Good output of programs, and command lines.
+/// Seed inputs: program output and command lines.
 #[must_use]
 pub fn streaming_samples() -> Vec<Vec<u8>> {
     [
@@ -189,12 +189,13 @@ fn records(text: &[u8], split: &Split) -> Option<Vec<(u64, Vec<u8>)>> {
 /// Records that a fuzzer waits for.
 const RECORDS_MAX: usize = 1 << 20;
 
-/// A file gives the same records however it is cut; and packed, it is refused or unpacked. The first
-/// byte chooses the format and whether the file is looked at, the second says where it is cut.
+/// Checks that a file yields the same records however it is split, and that a compressed one is
+/// decompressed or rejected. The first byte selects the format and whether the file is inspected;
+/// the second, the split point.
 ///
 /// # Panics
 ///
-/// When that isn't so: that is what a fuzzer looks for.
+/// If a check fails, which the fuzzer reports.
 pub fn inputs(bytes: &[u8]) {
     let [what, cut, text @ ..] = bytes else {
         return;
@@ -260,11 +261,11 @@ pub fn inputs(bytes: &[u8]) {
     assert_eq!(parts, all, "cut at {cut}");
 }
 
-/// Good inputs.
+/// Seed inputs.
 ///
 /// # Panics
 ///
-/// Never: memory takes everything.
+/// Never: in-memory writes cannot fail.
 #[must_use]
 pub fn input_samples() -> Vec<Vec<u8>> {
     let mut samples: Vec<Vec<u8>> = [

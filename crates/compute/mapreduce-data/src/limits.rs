@@ -17,9 +17,9 @@ pub const PARTITIONS_MAX: u32 = 65_536;
 pub const SPLITS_MAX: usize = 1_000_000;
 /// The most files that one task reads.
 pub const FILES_MAX: usize = 1_000;
-/// Small files are put together only where there would be more tasks than this.
+/// Small files are grouped only where there would be more tasks than this.
 pub const TASKS_MIN: usize = 256;
-/// In a task with several files, a record's position has so many bits for its place in the file.
+/// In a task with several files, the bits of a record's position that hold its offset in the file.
 pub const POSITION_BITS: u32 = 40;
 /// The most counters that a task may have; more are a user's mistake.
 pub const COUNTERS_MAX: usize = 1_000;
@@ -27,7 +27,7 @@ pub const COUNTERS_MAX: usize = 1_000;
 pub const STDERR_TAIL_BYTES: usize = 8 << 10;
 /// How much of the standard error of an attempt's programs is saved, from its start.
 pub const STDERR_SAVED_BYTES: usize = 1 << 20;
-/// What a block of a run file holds before compression; a longer record has its own block.
+/// The uncompressed size of a run file's block; a longer record has its own block.
 pub const BLOCK_BYTES: usize = 64 << 10;
 /// The most runs that are merged at once.
 pub const FAN_IN_MAX: usize = 256;

@@ -30,7 +30,7 @@ pub struct LocalOptions {
     pub threads: usize,
     /// The memory of each of them.
     pub memory_bytes: u64,
-    /// For what is temporary; removed at the end.
+    /// The directory for temporary files; removed at the end.
     pub scratch: PathBuf,
     /// Where the `mr-out-*` files go.
     pub output: PathBuf,
@@ -40,7 +40,7 @@ pub struct LocalOptions {
     pub compression: ShuffleCompression,
 }
 
-/// What a job made.
+/// A job's results.
 #[derive(Clone, Debug)]
 pub struct LocalOutput {
     /// By map task.
@@ -53,7 +53,7 @@ pub struct LocalOutput {
 ///
 /// # Errors
 ///
-/// The first failure of a task; nothing is tried twice.
+/// The first failure of a task; nothing is retried.
 pub fn run(
     spec: &FunctionSpec,
     registry: &Registry,
@@ -130,7 +130,7 @@ pub struct LocalSource<'a> {
 }
 
 impl<'a> LocalSource<'a> {
-    /// Of a partition; `maps` are all map tasks by number.
+    /// The source of one partition; `maps` are all map tasks by number.
     #[must_use]
     pub fn new(partition: u32, maps: &'a [MapOutput]) -> Self {
         Self {

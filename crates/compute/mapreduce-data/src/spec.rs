@@ -16,7 +16,7 @@ use crate::split::{InputOptions, Split};
 /// Arguments of a job by name.
 pub type Args = BTreeMap<String, String>;
 
-/// What a job does.
+/// The functions of a job.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FunctionSpec {
@@ -50,7 +50,7 @@ pub struct StreamingSpec {
     /// are the output.
     #[serde(default)]
     pub reduce: Option<String>,
-    /// Like `reduce`, on what one map task has in memory; its output is again pairs.
+    /// Like `reduce`, on one map task's in-memory pairs; its output is again pairs.
     #[serde(default)]
     pub combine: Option<String>,
     /// Added to the environment of the programs.
@@ -58,7 +58,7 @@ pub struct StreamingSpec {
     pub env: BTreeMap<String, String>,
 }
 
-/// Makes a job of its arguments.
+/// Creates a job from its arguments.
 pub type JobFactory = Arc<dyn Fn(&Args) -> Result<Arc<dyn Job>, SpecError> + Send + Sync>;
 
 /// The native jobs of a binary, by name.
@@ -80,7 +80,7 @@ impl Registry {
         Self::default()
     }
 
-    /// With one more; a name that is there already is replaced.
+    /// Registers a job, replacing any with the same name.
     #[must_use]
     pub fn with(
         mut self,
@@ -98,11 +98,11 @@ impl Registry {
 }
 
 impl FunctionSpec {
-    /// The job that this names.
+    /// Resolves the specification to a job.
     ///
     /// # Errors
     ///
-    /// When there is none, or it can't have these arguments.
+    /// If the job is unknown, or its arguments are invalid.
     pub fn resolve(&self, registry: &Registry) -> Result<Arc<dyn Job>, SpecError> {
         match self {
             Self::Builtin { name, args } => crate::builtin::resolve(name, args),
@@ -214,10 +214,10 @@ pub(crate) fn read_plan<T: DeserializeOwned>(args: &Args) -> Result<Option<T>, S
     plan.transpose().map_err(invalid)
 }
 
-/// Lets a job look at its inputs before its first task.
+/// Lets a job inspect its inputs before its first task.
 ///
-/// The result is what the tasks must be given; for most jobs it is what came in. The coordinator
-/// calls this once for each job and keeps the result with the job.
+/// The result is what the tasks must be given; for most jobs it is unchanged. The coordinator calls
+/// this once for each job and keeps the result with the job.
 ///
 /// # Errors
 ///

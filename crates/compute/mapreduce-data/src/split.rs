@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::InputError;
 use crate::input::Encoding;
 
-/// What a map task reads. Splits of one file together cover every record exactly once.
+/// The input range of a map task. Splits of one file together cover every record exactly once.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Split {
     /// Which of the job's inputs it belongs to, counted from 0.
@@ -22,7 +22,7 @@ pub struct Split {
     pub file_len: u64,
     /// How records are found.
     pub format: Format,
-    /// How bytes are unpacked first, as far as the name tells.
+    /// The compression that the file's name implies.
     pub compression: Compression,
     /// How the text is written.
     #[serde(default, skip_serializing_if = "Encoding::is_bytes")]
@@ -33,7 +33,7 @@ pub struct Split {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Format {
-    /// Lines; `\n` or `\r\n` ends one, and the last may have no end.
+    /// Lines terminated by `\n` or `\r\n`; the last terminator is optional.
     #[default]
     Text,
     /// Lines of fields.
@@ -99,12 +99,12 @@ impl From<CsvOptions> for WrittenCsv {
     }
 }
 
-/// How inputs are found and cut.
+/// How inputs are found and split.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct InputOptions {
     /// The format of all of them; `None` goes by the name (`.csv`, `.jsonl`, `.parquet`, else text).
     pub format: Option<Format>,
-    /// How large splits should be; files that can't be split are one each.
+    /// The target size of a split. An unsplittable file is one split.
     pub split_bytes: u64,
     /// How many splits there should be at least, as far as the data allows (one for each slot, say).
     pub splits_min: usize,
@@ -124,7 +124,7 @@ impl Default for InputOptions {
     }
 }
 
-/// Finds the files and objects that `inputs` name and cuts them into splits, in the order of
+/// Finds the files and objects that `inputs` name and divides them into splits, in the order of
 /// `inputs` and of names.
 ///
 /// An input is a path of a file or a directory (then all files under it whose names do not start
@@ -132,7 +132,7 @@ impl Default for InputOptions {
 ///
 /// # Errors
 ///
-/// When an input names nothing, or can't be looked at.
+/// When an input names nothing, or is inaccessible.
 pub fn plan_splits(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
     crate::input::plan(inputs, options)
 }

@@ -24,9 +24,9 @@ pub const MAP_OUTPUT_FILE: &str = "map.run";
 pub struct MapTask {
     /// Its number, from 0: the place of its split in the plan.
     pub task: u32,
-    /// What it reads.
+    /// Its input.
     pub split: Split,
-    /// What it does.
+    /// The job.
     pub job: Arc<dyn Job>,
     /// Of the job.
     pub partitions: u32,
@@ -44,26 +44,26 @@ pub struct MapTask {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ShuffleCompression {
-    /// Where it saves half or more; looked at again now and then.
+    /// If it saves half or more; re-evaluated periodically.
     #[default]
     Auto,
-    /// All that get smaller.
+    /// Every block that gets smaller.
     Always,
     /// None.
     Never,
 }
 
-/// What a map task made: one file with an extent for each partition.
+/// A map task's output: one file with an extent for each partition.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct MapOutput {
     /// In the attempt's directory.
     pub file: PathBuf,
     /// By partition; an empty one has a length of 0.
     pub extents: Vec<Extent>,
-    /// Of the bytes of the split's records, in their order.
+    /// The order-dependent digest of the split's records.
     pub input_digest: Digest,
-    /// Of a task with several splits: [`Digest::mark`] of each, by which a file that changes later is
-    /// found among the others.
+    /// For a task with several splits: [`Digest::mark`] of each, to identify a file that changes
+    /// later.
     pub input_marks: Vec<u32>,
     /// How many records were read.
     pub input_records: u64,
@@ -73,13 +73,13 @@ pub struct MapOutput {
     pub emitted_records: u64,
     /// Runs that were written because memory was full.
     pub spills: u64,
-    /// What the user's code counted.
+    /// The counters of the user's code.
     pub counters: Counters,
     /// Positions of the records that were left out.
     pub skipped: Vec<u64>,
 }
 
-/// A part of a run file: what one map task has for one partition.
+/// A range of a run file: one map task's output for one partition.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Extent {
     /// In the file.
@@ -99,7 +99,7 @@ pub struct Extent {
 pub struct ReduceTask {
     /// Its number, from 0.
     pub partition: u32,
-    /// What it does.
+    /// The job.
     pub job: Arc<dyn Job>,
     /// Of the job.
     pub partitions: u32,
@@ -107,7 +107,7 @@ pub struct ReduceTask {
     pub memory_bytes: u64,
     /// The attempt's own directory, for runs that do not fit in memory; made if it isn't there.
     pub dir: PathBuf,
-    /// Where the result goes: a file that only this attempt writes, replaced if it is there.
+    /// The output file, which only this attempt writes. An existing one is replaced.
     pub output: PathBuf,
     /// How the result is written.
     pub options: OutputOptions,
@@ -135,9 +135,9 @@ impl Default for OutputOptions {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
-    /// With `fdatasync` before the task returns. The directory is the caller's matter.
+    /// With `fdatasync` before the task returns. The caller syncs the directory.
     Synced,
-    /// When the system gets to it.
+    /// Left to the page cache.
     Cached,
 }
 
@@ -148,7 +148,8 @@ pub trait ShuffleSource {
     ///
     /// # Errors
     ///
-    /// The map task whose output can't be had, and why. Errors of the reader end the task likewise.
+    /// The map task whose output is unavailable, and why. Errors of the reader end the task
+    /// likewise.
     fn next(&mut self) -> Result<Option<Fetched<'_>>, (u32, SourceError)>;
 
     /// Like [`Self::next`], but an extent that is in a local file may be left there. The reduce
@@ -212,7 +213,7 @@ impl<'a> Located<'a> {
 pub struct Fetched<'a> {
     /// Which map task.
     pub map_task: u32,
-    /// As the map task reported it; it is checked against what comes.
+    /// The extent as the map task reported it; the data is verified against it.
     pub extent: Extent,
     /// `extent.len` bytes.
     pub body: Body<'a>,
@@ -220,7 +221,7 @@ pub struct Fetched<'a> {
 
 /// The bytes of an extent.
 pub enum Body<'a> {
-    /// All of them: they are kept as they are.
+    /// The whole extent in memory, which is used without copying.
     Whole(Vec<u8>),
     /// To be read.
     Read(Box<dyn Read + 'a>),
@@ -244,7 +245,7 @@ impl Debug for Fetched<'_> {
     }
 }
 
-/// What a reduce task made.
+/// A reduce task's output.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ReduceOutput {
     /// As the task named it.
@@ -253,19 +254,19 @@ pub struct ReduceOutput {
     pub bytes: u64,
     /// Its lines.
     pub records: u64,
-    /// Of its lines, as records with an empty value.
+    /// The digest of its lines, as records with an empty value.
     pub digest: Digest,
     /// How many different keys there were.
     pub keys: u64,
-    /// What was consumed, by map task.
+    /// Its input, by map task.
     pub consumed: Vec<Consumed>,
     /// Runs that were written because memory was full.
     pub spills: u64,
-    /// What the user's code counted.
+    /// The counters of the user's code.
     pub counters: Counters,
 }
 
-/// What a reduce task consumed of one map task's output: to be compared with its [`Extent`].
+/// A reduce task's input from one map task, for comparison with that task's [`Extent`].
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Consumed {
     /// Which map task.
@@ -282,7 +283,7 @@ pub struct Consumed {
 ///
 /// # Errors
 ///
-/// See [`TaskError`]. The attempt's directory may then hold files; they are worth nothing.
+/// See [`TaskError`]. The attempt's directory may then hold incomplete files.
 pub fn run_map(
     task: &MapTask,
     progress: &Progress,
@@ -312,7 +313,7 @@ pub fn run_map_of(
 ///
 /// # Errors
 ///
-/// See [`TaskError`]. The attempt's files may then be there; they are worth nothing.
+/// See [`TaskError`]. The attempt may then leave incomplete files.
 pub fn run_reduce(
     task: &ReduceTask,
     source: &mut dyn ShuffleSource,

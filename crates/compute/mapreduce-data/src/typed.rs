@@ -50,12 +50,12 @@ use crate::function::{
     TaskContext, Values,
 };
 
-/// A value that has bytes. Those of a key must be in the order in which keys should come.
+/// A value with a byte encoding. The encodings of keys must sort in the intended key order.
 pub trait Datum: Sized {
     /// Appends the bytes.
     fn encode(&self, into: &mut Vec<u8>);
 
-    /// From the bytes; `None` if there are no such bytes.
+    /// Decodes a value; `None` if the bytes are invalid.
     fn decode(bytes: &[u8]) -> Option<Self>;
 }
 
@@ -131,18 +131,18 @@ impl Datum for f64 {
     }
 }
 
-/// What a job does, with types. Its functions must depend on their arguments alone.
+/// A job with typed keys and values. Its functions must depend on their arguments alone.
 pub trait TypedJob: Debug + Send + Sync + 'static {
-    /// What pairs are grouped by.
+    /// The type by which pairs are grouped.
     type Key: Datum;
-    /// What belongs to a key.
+    /// The type of the values.
     type Value: Datum;
 
-    /// Makes pairs of a record.
+    /// Maps a record to pairs.
     ///
     /// # Errors
     ///
-    /// What the function itself finds wrong, or what `pairs` answered.
+    /// The function's own error, or that of `pairs`.
     fn map(&self, record: &Record<'_>, pairs: &mut Pairs<'_, Self>) -> Result<(), UserError>
     where
         Self: Sized;
@@ -164,11 +164,11 @@ pub trait TypedJob: Debug + Send + Sync + 'static {
         None
     }
 
-    /// Makes output of a key and its values.
+    /// Reduces a key and its values to output.
     ///
     /// # Errors
     ///
-    /// What the function itself finds wrong, or what `out` answered.
+    /// The function's own error, or that of `out`.
     fn reduce(
         &self,
         key: Self::Key,
@@ -177,7 +177,7 @@ pub trait TypedJob: Debug + Send + Sync + 'static {
     ) -> Result<(), UserError>;
 }
 
-/// Takes the pairs of a mapper.
+/// Collects a mapper's pairs.
 pub struct Pairs<'a, T> {
     out: &'a mut dyn Emit,
     key: &'a mut Vec<u8>,
@@ -192,11 +192,11 @@ impl<T> Debug for Pairs<'_, T> {
 }
 
 impl<T: TypedJob> Pairs<'_, T> {
-    /// Takes a pair.
+    /// Emits a pair.
     ///
     /// # Errors
     ///
-    /// When the task can't go on: return it.
+    /// If the task must stop. Propagate the error.
     pub fn emit(&mut self, key: &T::Key, value: &T::Value) -> Result<(), UserError> {
         self.key.clear();
         self.value.clear();

@@ -26,7 +26,7 @@ enum Task {
     Calm,
 }
 
-/// What a run was.
+/// A run's summary.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Summary {
     /// Batches that arrived at the journal.
@@ -49,7 +49,7 @@ pub struct Summary {
 ///
 /// # Errors
 ///
-/// The property that didn't hold, and how to see it again.
+/// The violated property, and how to reproduce it.
 pub fn run(seed: u64) -> Result<Summary, Box<Failure>> {
     run_with(&Scenario::draw(seed))
 }

@@ -37,7 +37,7 @@ pub struct Scenario {
     pub config: Config,
     /// How many workers.
     pub workers: u32,
-    /// What each executes at once.
+    /// The slots of each worker.
     pub slots: u32,
     /// How much slower than others each worker is.
     pub(crate) slowness: Vec<u32>,
@@ -61,15 +61,15 @@ pub struct Scenario {
     pub second: Option<Duration>,
     /// The coordinator dies when this batch arrives at the store: whether it is written first.
     pub die_at_batch: Option<(u64, bool)>,
-    /// While there are faults, coordinators replace one another at the slightest silence.
+    /// During faults, coordinators take over after a very short timeout.
     pub hasty: bool,
-    /// While there are faults, a coordinator that was replaced goes on until its journal stops
-    /// it: what would happen if there were no key.
+    /// During faults, a deposed coordinator continues until its journal fences it, as if there were
+    /// no leader key.
     pub deaf: bool,
 }
 
 impl Scenario {
-    /// What `seed` means.
+    /// The scenario of a seed.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut prng = Prng::from_seed(seed);

@@ -36,7 +36,7 @@ use crate::error::{Context as _, Error};
 pub struct Program {
     /// Arguments before the subcommand: `mr` for `kontiki`.
     pub prefix: Vec<String>,
-    /// What to log, as it was asked for.
+    /// The log level, as given.
     pub log_level: String,
     /// Jobs in Rust that this binary has.
     pub registry: Registry,
@@ -136,7 +136,7 @@ impl To {
 ///
 /// # Errors
 ///
-/// What went wrong, with a hint where one is known.
+/// The failure, with a hint if one is known.
 #[must_use]
 pub fn run(args: MrArgs, program: Program) -> Boxed<'static, Result<ExitCode, Error>> {
     Box::pin(async move {
@@ -164,7 +164,7 @@ struct Binary {
     log_level: String,
 }
 
-/// What [`crate::main!`] calls.
+/// The entry point that [`crate::main!`] calls.
 #[must_use]
 pub fn main(registry: Registry) -> ExitCode {
     let binary = Binary::parse();

@@ -17,7 +17,7 @@ use crate::wire::v1::{
 };
 use crate::wire::{decode, encode};
 
-/// A client. It finds the coordinator that leads among several addresses, and finds it again.
+/// A client. It discovers the leading coordinator among several addresses, also after a failover.
 #[derive(Clone, Debug)]
 pub struct Client {
     addresses: Vec<String>,
@@ -45,12 +45,12 @@ impl Client {
         Self { dialer, ..self }
     }
 
-    /// Hands in a job; returns its name. One that has a name already is handed in again when the
-    /// coordinator died before it answered.
+    /// Submits a job and returns its name. A job that already has a name is resubmitted if the
+    /// coordinator dies before replying.
     ///
     /// # Errors
     ///
-    /// When the job can't be run as it is, or no coordinator answers.
+    /// If the job is invalid, or no coordinator answers.
     pub async fn submit(&mut self, request: &JobRequest) -> Result<String, Error> {
         self.submit_with(request, Vec::new()).await
     }
@@ -106,7 +106,7 @@ impl Client {
         Ok(jobs)
     }
 
-    /// How a job stands now.
+    /// A job's current status.
     ///
     /// # Errors
     ///
@@ -124,7 +124,7 @@ impl Client {
         decode(&reply.status)
     }
 
-    /// Shows how a job stands until it has ended, also when the coordinator is replaced.
+    /// Reports a job's status until it ends, across coordinator failovers.
     ///
     /// # Errors
     ///
@@ -179,7 +179,7 @@ impl Client {
         Ok(())
     }
 
-    /// What happened in a job so far.
+    /// A job's event history.
     ///
     /// # Errors
     ///

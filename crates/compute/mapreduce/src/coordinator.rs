@@ -42,7 +42,7 @@ use leader::Leader;
 pub struct CoordinatorConfig {
     /// Where workers and clients connect.
     pub listen: SocketAddr,
-    /// Who may, and whether it is encrypted.
+    /// Access control and TLS.
     pub door: ServiceListener,
     /// Where the state is kept.
     pub store: Location,

@@ -6,7 +6,7 @@ use std::error::Error as StdError;
 use kv::service::ServiceError;
 use mapreduce_data::storage::StorageError;
 
-/// What went wrong. `Display` is the message; the cause is the source; the hint says what helps.
+/// An error with its cause as the source, and an optional hint.
 #[derive(Debug)]
 pub struct Error {
     message: String,
@@ -39,7 +39,7 @@ impl Error {
         self
     }
 
-    /// What can be done, where that is known.
+    /// A suggested remedy, if any.
     #[must_use]
     pub fn advice(&self) -> Option<&str> {
         self.hint.as_deref()

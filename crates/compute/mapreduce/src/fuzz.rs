@@ -28,14 +28,14 @@ const PLAN: Plan = Plan {
 /// Lines of one input.
 const LINES_MAX: usize = 200;
 
-/// Whatever comes is refused, or taken without a panic.
+/// Checks that any input is rejected or handled without a panic.
 ///
-/// The bytes are a protobuf message, or lines of JSON: batches of a journal, messages of workers,
-/// jobs. A job that ends well on such messages has a receipt that adds up.
+/// The bytes are a protobuf message, or lines of JSON: journal batches, worker messages, jobs. A
+/// job that succeeds on such messages must have a consistent receipt.
 ///
 /// # Panics
 ///
-/// When that isn't so: that is what a fuzzer looks for.
+/// If a check fails, which the fuzzer reports.
 pub fn jobs(bytes: &[u8]) {
     let mut said = Vec::new();
     if let Ok(message) = WorkerMessage::decode(bytes) {
@@ -120,7 +120,7 @@ fn settle(job: &mut Job, now: Instant) {
     }
 }
 
-/// Good input: a job from its start to its end, its journal, and messages as they travel.
+/// Seed inputs: a complete job, its journal, and encoded messages.
 #[must_use]
 pub fn samples() -> Vec<Vec<u8>> {
     let held = Vec::new();

@@ -9,12 +9,12 @@ pub use crate::compat::{FETCH_PATIENCE, LEADER_PATIENCE, PUBLISH_PATIENCE};
 
 /// The version of the JSON in messages and in the store.
 pub const FORMAT: u32 = 1;
-/// That of a job, or of the list of what it read, in which a map reads several files.
+/// The format of a job, or of its input list, in which a map reads several files.
 pub const FORMAT_TOGETHER: u32 = 2;
-/// That of a job with engine settings (tables, headers, side files, map-only), which older
+/// The format of a job with engine settings (tables, headers, side files, map-only), which older
 /// programs would ignore.
 pub const FORMAT_SETTINGS: u32 = 3;
-/// That of a list of inputs whose Parquet digests cover only some columns.
+/// The format of a list of inputs whose Parquet digests cover only some columns.
 pub const FORMAT_COLUMNS: u32 = 3;
 /// Messages to one worker that may wait; more are dropped, and sent again later.
 pub const TO_WORKER_MAX: usize = 4_096;
@@ -28,13 +28,13 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub const SIDE_FILES_MAX: usize = 256;
 /// The total size of a job's side files. Every attempt copies them.
 pub const SIDE_FILES_BYTES_MAX: usize = 32 << 20;
-/// How often a worker tells what it does.
+/// The interval between a worker's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);
 /// A report that is unacknowledged for this long is sent again.
 pub const REPORT_AGAIN: Duration = Duration::from_secs(1);
-/// What a message of the shuffle carries.
+/// The payload size of a shuffle message.
 pub const CHUNK_BYTES: usize = 256 << 10;
-/// What a frame of HTTP/2 carries: a whole chunk, where the usual 16 KiB would take sixteen.
+/// The HTTP/2 frame size: a whole chunk, which would take sixteen frames of the usual 16 KiB.
 pub const FRAME_BYTES: u32 = 512 << 10;
 /// The limit on chunks in flight to one reader.
 pub const CHUNKS_MAX: usize = 4;
@@ -46,12 +46,12 @@ pub(crate) const HOST_LOCAL_BYTES_MIN: u64 = 1 << 20;
 pub const FETCHES_MAX: usize = 3;
 /// One message of a fetch must arrive within this.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Waiting between two tries to fetch, at first and at most.
+/// The initial and maximum backoff between fetches.
 pub const FETCH_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// Waiting between two tries to connect, at first and at most.
+/// The initial and maximum backoff between connection attempts.
 pub const CONNECT_BACKOFF: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
-/// How often the status of a job is published to those who watch.
+/// The interval between status updates to watchers.
 pub const STATUS_EVERY: Duration = Duration::from_millis(100);
 /// Tries of a write to the store whose outcome stays unknown.
 pub const STORE_TRIES_MAX: u32 = 20;
@@ -59,23 +59,23 @@ pub const STORE_TRIES_MAX: u32 = 20;
 pub const RUNNING_MAX: usize = 8;
 /// Jobs that wait for their turn.
 pub const QUEUE_MAX: usize = 1_000;
-/// How often a coordinator says that it is alive, where several could be.
+/// The interval at which the leading coordinator renews its lease.
 pub const LEADER_RENEW: Duration = Duration::from_secs(1);
-/// A coordinator that didn't for so long is replaced.
+/// A coordinator that has not renewed for this long is replaced.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A draining worker stays so long for those who need its output.
+/// How long a draining worker keeps serving its output.
 pub const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// Restarts of one process by `run`.
 pub const RESTARTS_MAX: u32 = 200;
-/// So often in a row a coordinator may say that it can't go on, until `run` gives up.
+/// The number of consecutive coordinator errors after which `run` gives up.
 pub const COORDINATOR_ERRORS_MAX: u32 = 3;
-/// For so long publishing is tried again while an object store can't be reached.
+/// How long publishing is retried while an object store is unreachable.
 pub const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Waiting between two tries to publish.
 pub const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
 /// How often the history of a job that runs is sent to an object store.
 pub const HISTORY_EVERY: Duration = Duration::from_secs(5);
-/// What a job that has ended may still do with an object store: its history, its remains.
+/// The time that an ended job has to upload its history and clean up in an object store.
 pub const LAST_WORDS: Duration = Duration::from_secs(30);
-/// A store of one's own is open within this.
+/// The timeout for opening an embedded store.
 pub const STORE_OPENS: Duration = Duration::from_secs(30);

@@ -11,24 +11,24 @@ mod reads;
 
 pub use reads::MapInput;
 
-/// What a client asks for.
+/// A client's job request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JobRequest {
-    /// What the job will be called in commands; the coordinator finds a name if there is none.
+    /// The job's name in commands; the coordinator generates one if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// For people.
+    /// A display name.
     pub name: String,
-    /// What the job does.
+    /// The job's functions.
     pub function: FunctionSpec,
     /// Files, directories, patterns, URLs.
     pub inputs: Vec<String>,
-    /// How they are found and cut.
+    /// How the inputs are found and split.
     pub input: InputOptions,
     /// Where the result goes: a directory (an absolute path that every worker reaches), or a prefix
     /// in an object store (`s3://bucket/prefix`).
     pub output: String,
-    /// Whether what is in it may be replaced.
+    /// Whether existing output may be replaced.
     pub overwrite: bool,
     /// How many reduce tasks.
     pub reduces: u32,
@@ -56,13 +56,13 @@ pub struct JobSpec {
     pub format: u32,
     /// Its name in commands.
     pub id: String,
-    /// What was asked for; the function has been prepared since.
+    /// The request, with its function prepared.
     pub request: JobRequest,
-    /// What each map reads.
+    /// Each map's input.
     pub splits: Vec<MapInput>,
     /// Its shape.
     pub plan: Plan,
-    /// When it was handed in, in milliseconds since 1970.
+    /// The submission time, in milliseconds since 1970.
     pub submitted_ms: u64,
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct Details {
     pub(crate) addresses: BTreeMap<String, String>,
 }
 
-/// Where a job is in its life.
+/// A job's lifecycle state.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
@@ -92,7 +92,7 @@ pub enum State {
     Queued,
     /// It runs.
     Running,
-    /// It is over.
+    /// It has ended.
     Ended(Outcome),
 }
 
@@ -101,11 +101,11 @@ pub enum State {
 pub struct Summary {
     /// Its name in commands.
     pub id: String,
-    /// For people.
+    /// A display name.
     pub name: String,
-    /// Where it is in its life.
+    /// Its lifecycle state.
     pub state: State,
-    /// When it was handed in, in milliseconds since 1970.
+    /// The submission time, in milliseconds since 1970.
     pub submitted_ms: u64,
     /// Where the result is.
     pub output: String,
@@ -113,7 +113,7 @@ pub struct Summary {
     pub error: Option<String>,
 }
 
-/// How a job stands.
+/// A job's status.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Status {
     /// The job.

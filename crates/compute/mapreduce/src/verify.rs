@@ -14,27 +14,27 @@ use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error};
 use crate::limits;
 
-/// What was checked.
+/// The result of verifying an output.
 #[derive(Clone, Debug)]
 pub struct Verified {
     /// The job.
     pub job: String,
-    /// What the receipt says.
+    /// The receipt's totals.
     pub verdict: Verdict,
-    /// Files that hold what the receipt says.
+    /// The number of files that match the receipt.
     pub files: usize,
     maps: Vec<Input>,
     columns: Option<Vec<String>>,
 }
 
-/// What became of a job's inputs since.
+/// How a job's inputs compare with those that it read.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct InputsNow {
-    /// Files and objects that hold what the job read.
+    /// The number of unchanged files and objects.
     pub same: usize,
-    /// Those that hold something else, and how that shows.
+    /// The changed ones, each with the difference.
     pub changed: Vec<String>,
-    /// Those that are gone or can't be read, and why.
+    /// The missing or unreadable ones, each with the reason.
     pub unread: Vec<String>,
 }
 
@@ -173,12 +173,12 @@ fn read_json<T: serde::de::DeserializeOwned>(
     })
 }
 
-/// Checks an output: the receipt adds up, the manifest says the same, and every file
-/// holds the records that the receipt names. The inputs are not read: see [`Verified::read_inputs`].
+/// Checks an output: the receipt is consistent, the manifest agrees with it, and every file holds
+/// the records that the receipt names. The inputs are not read: see [`Verified::read_inputs`].
 ///
 /// # Errors
 ///
-/// What doesn't hold.
+/// The first inconsistency.
 pub fn verify(output: &str) -> Result<Verified, Error> {
     let storage = &*storage::open(output)?;
     let manifest: Manifest = read_json(storage, publish::MANIFEST)?;

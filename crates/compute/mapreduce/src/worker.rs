@@ -43,27 +43,27 @@ use session::{End, Worker};
 /// How a worker runs.
 #[derive(Clone, Debug)]
 pub struct WorkerConfig {
-    /// Where coordinators may be; the first that accepts is the one.
+    /// The coordinators' addresses; the first that accepts is used.
     pub coordinators: Vec<String>,
     /// Attempts that are executed at once.
     pub slots: u32,
     /// Where other workers fetch from this one.
     pub listen: SocketAddr,
-    /// Who may, and whether that and all else is encrypted.
+    /// Access control, and TLS for this and all other connections.
     pub door: ServiceListener,
-    /// That address as others see it; the address that is listened on if there is none.
+    /// The address advertised to other workers; by default the listen address.
     pub advertise: Option<String>,
-    /// For map output and spills. What this worker makes in it is removed at the end.
+    /// The directory for map output and spills. The worker removes its files at the end.
     pub dir: PathBuf,
-    /// For people.
+    /// A display name.
     pub name: String,
-    /// Without a coordinator for so long the worker ends.
+    /// The worker exits after this long without a coordinator.
     pub patience: Duration,
     /// Jobs in Rust that this binary has.
     pub registry: Registry,
 }
 
-/// Runs a worker until `leave` is done and nothing that it has is needed any more.
+/// Runs a worker until `leave` is done and none of its output is needed any more.
 ///
 /// # Errors
 ///

@@ -24,7 +24,7 @@ pub struct Up {
     pub start: u64,
     /// The origin of its changes.
     pub origin: Origin,
-    /// It has just started, with an empty replica.
+    /// The sender has just started, with an empty replica.
     pub joins: bool,
     /// Its own writes that are durable, in their order.
     pub changes: Vec<Change>,

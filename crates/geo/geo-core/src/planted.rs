@@ -19,7 +19,7 @@ pub enum PlantedBug {
     OldNewsTaken,
     /// A region spends the whole balance, not only its share.
     ForeignCoins,
-    /// A peer that has half of the feed is told that it has all of it.
+    /// A peer that has half of the feed is told that it is up to date.
     HalfIsAll,
 }
 

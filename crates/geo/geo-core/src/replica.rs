@@ -312,8 +312,9 @@ impl Replica {
         });
     }
 
-    /// Says whether [`merge`](Self::merge) must show the changes of values and members, as it does
-    /// at first. If not, the replica shares a burst of them with the hub instead of copying each.
+    /// Sets whether [`merge`](Self::merge) must report the changes of values and members, as it
+    /// does by default. If not, the replica shares a burst of them with the hub instead of copying
+    /// each.
     pub const fn set_watched(&mut self, is_watched: bool) {
         self.is_watched = is_watched;
     }

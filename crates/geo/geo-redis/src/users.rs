@@ -54,7 +54,7 @@ pub struct Users {
     bytes: usize,
 }
 
-/// Who a client claims to be, and its evidence. It is checked again whenever the users change.
+/// A client's claimed identity and its proof. It is checked again whenever the users change.
 #[derive(Clone, Debug)]
 pub struct Login {
     /// The user name.
@@ -265,7 +265,7 @@ impl Users {
         Ok(())
     }
 
-    /// Removes users for good, and returns how many existed.
+    /// Removes users permanently, and returns how many existed.
     ///
     /// # Errors
     ///

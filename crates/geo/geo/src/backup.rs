@@ -57,7 +57,7 @@ pub enum BackupError {
     /// The region refused or broke off the backup.
     #[error("the backup was interrupted: {}", .0.message())]
     Source(#[from] Status),
-    /// The file is something else.
+    /// The file is not a backup.
     #[error("this is not a backup of a geo store: make one with `kontiki geo backup`")]
     Foreign,
     /// The file has a later version.

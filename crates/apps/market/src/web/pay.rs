@@ -38,11 +38,11 @@ const REFUNDS_MAX: usize = 1_000;
 pub struct Provider {
     /// Its name in records and addresses: small letters and digits.
     pub name: Box<str>,
-    /// What buyers read.
+    /// The name shown to buyers.
     pub title: Box<str>,
     /// The page where they pay.
     pub page: Box<str>,
-    /// What only the provider and the market know.
+    /// The secret that the provider shares with the market.
     pub secret: Box<str>,
 }
 

@@ -41,11 +41,11 @@ pub enum Deal {
 /// The reason a [`Deal`] failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Refused {
-    /// There are only so many coins.
+    /// The balance is only this many coins.
     TooLittle(u64),
-    /// There are enough, but only so many can be had in this region now.
+    /// The balance suffices, but this region's share is only this many coins.
     Elsewhere(u64),
-    /// The store can't, and says why.
+    /// The store is unavailable, for this reason.
     Later(String),
 }
 

@@ -61,7 +61,7 @@ pub enum NotSigned {
     Taken,
     /// The name is known, but its account is in another region.
     Elsewhere,
-    /// It can't be found out now, and why.
+    /// Accounts are unavailable, for this reason.
     Later(String),
 }
 
@@ -414,7 +414,7 @@ impl Game {
         self.keep(key("here", who), Some(record));
     }
 
-    /// A connection is gone. Who played with it stays for a while.
+    /// Handles a closed connection. Its player stays in the world for a while.
     pub fn on_gone(&mut self, now: Instant, id: SessionId) {
         self.now = now;
         self.mapless.remove(&id);

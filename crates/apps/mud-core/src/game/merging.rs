@@ -94,7 +94,7 @@ impl Game {
         is_last
     }
 
-    /// The store couldn't tell everything, and tells all of it again.
+    /// The store dropped events, and resends its whole state.
     pub fn forget_unheard(&mut self) {
         self.unheard.clear();
     }

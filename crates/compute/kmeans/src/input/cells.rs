@@ -6,7 +6,7 @@ use mapreduce_data::fields;
 
 use crate::input::{comments, numbers, objection};
 
-/// What is before the fraction of a number.
+/// The decimal separator.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Decimal {
     /// `1.5`

@@ -10,18 +10,19 @@ use crate::input::cells::{self, Decimal, integer, is_number};
 /// Whether the first line names the columns.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Header {
-    /// It does if it holds no numbers; a line that could be both is a point, and it is said.
+    /// It is a header if it holds no numbers. An ambiguous line is read as a point, with a note.
     #[default]
     Auto,
-    /// It does if it holds no numbers, or its names alone are in quotes: as this program writes it.
+    /// It is a header if it holds no numbers, or if only its names are quoted, as this program
+    /// writes them.
     Text,
-    /// It does.
+    /// It is a header.
     Yes,
     /// It is a point.
     No,
 }
 
-/// How files are read. What isn't given is found in each of them.
+/// How files are read. Unset options are detected for each file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Reading {
     /// The columns that are coordinates, by name, number from 1 or range (`2-5`); all if there is none.
@@ -31,7 +32,7 @@ pub struct Reading {
     /// The names of a model's coordinates. A file with a header must have all of them, in any order
     /// and case, and may have other columns too. `columns` takes precedence.
     pub like: Vec<String>,
-    /// Whether there is a line of names.
+    /// Whether the first line is a header.
     pub header: Header,
     /// Between the cells of a line.
     pub delimiter: Option<u8>,

@@ -159,7 +159,7 @@ impl Dataset {
         self.scale_hint.as_deref()
     }
 
-    /// What is subtracted from every row.
+    /// The offset subtracted from every row.
     #[must_use]
     pub fn shift(&self) -> &[f64] {
         &self.transform.shift

@@ -27,7 +27,7 @@ pub struct Setup {
     pub mapper_addresses: Vec<String>,
     /// Likewise reducers.
     pub reducer_addresses: Vec<String>,
-    /// Encryption with those, if they want it.
+    /// TLS for connections to those mappers.
     pub tls: Option<Tls>,
     /// Threads of a mapper.
     pub threads: usize,

@@ -35,11 +35,11 @@ mod reduce;
 /// How a worker works.
 #[derive(Clone, Debug)]
 pub struct WorkerConfig {
-    /// Where it listens; port 0 is any.
+    /// The listen address; port 0 picks a free one.
     pub listen: SocketAddr,
-    /// Who may, and whether it is encrypted.
+    /// Access control and TLS.
     pub door: ServiceListener,
-    /// Encryption with other workers, if they want it.
+    /// TLS for connections to other workers.
     pub tls: Option<Tls>,
     /// Threads for a part.
     pub threads: usize,
@@ -49,15 +49,15 @@ pub struct WorkerConfig {
     pub fail_probability: f64,
     /// For tests: how long a map or reduce task is held back before its answer.
     pub delay: Duration,
-    /// For tests: the process aborts when sums are fetched for the so many-th time.
+    /// For tests: the process aborts at this fetch of sums.
     pub die_at_fetch: Option<u32>,
 }
 
-/// Serves until `shutdown`; `ready` hears the address.
+/// Serves until `shutdown`; `ready` receives the address.
 ///
 /// # Errors
 ///
-/// If the address can't be listened on, which the error's source explains, or the server fails.
+/// If the address cannot be bound, which the error's source explains, or the server fails.
 pub async fn serve(
     config: WorkerConfig,
     ready: impl FnOnce(SocketAddr),

@@ -158,12 +158,12 @@ impl core::fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Opens a split. Unless its encoding says otherwise, what it gives is UTF-8, whatever the file
-    /// is written in and packed with.
+    /// Opens a split. Unless its encoding says otherwise, records are decompressed and converted to
+    /// UTF-8.
     ///
     /// # Errors
     ///
-    /// When it can't be opened, or holds something else than text.
+    /// If it cannot be opened, or is not text.
     pub fn open(split: &Split) -> Result<Self, InputError> {
         if split.format == Format::Parquet {
             return Ok(Self::over(source::open(split, 0)?, split, 0));
@@ -203,8 +203,8 @@ impl Reader {
         self.page = page.filter(|page| matches!(page.writing(), Writing::Narrow(_)));
     }
 
-    /// Whether the file can be read from any of its lines on. One that is packed, or written in
-    /// UTF-16, can't. Only known where it was opened at its start.
+    /// Whether the file is splittable at any line. Compressed and UTF-16 files are not. Known only
+    /// if it was opened at its start.
     #[must_use]
     pub const fn is_cuttable(&self) -> bool {
         self.found.is_cuttable
@@ -222,7 +222,7 @@ impl Reader {
         self.found.is_plain
     }
 
-    /// What lines are converted from, if a byte is a character there.
+    /// The single-byte code page that lines are converted from, if any.
     #[must_use]
     pub const fn page(&self) -> Option<CodePage> {
         self.page
@@ -275,7 +275,7 @@ impl Reader {
         }
     }
 
-    /// Of the records that were handed out.
+    /// The digest of the records returned so far.
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.digest.finish()

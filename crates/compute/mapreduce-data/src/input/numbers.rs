@@ -27,18 +27,18 @@ pub struct NumberTable {
 pub struct NumberGroup {
     /// How many rows it has.
     pub rows: u64,
-    /// Its bytes, packed.
+    /// Its compressed size.
     pub bytes: u64,
 }
 
 /// A column of a Parquet file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TableColumn {
-    /// Its name, with those of what it is in before it.
+    /// Its name, qualified by those of its parents.
     pub name: String,
-    /// Why it holds no plain numbers, to be read after its name.
+    /// Why it is not plain numbers, as a phrase that follows its name.
     pub objection: Option<String>,
-    /// Whether it holds the names of rows, by what pandas says.
+    /// Whether pandas's metadata marks it as the index.
     pub is_index: bool,
 }
 
@@ -52,17 +52,17 @@ pub struct Table {
 }
 
 impl Table {
-    /// Looks at a file or object that has `len` bytes.
+    /// Inspects a file or object of `len` bytes.
     ///
     /// # Errors
     ///
-    /// When it can't be read, or is no Parquet.
+    /// When it can't be read, or is not Parquet.
     pub fn inspect(location: &str, len: u64) -> Result<Self, InputError> {
         inspect(location, len)
     }
 
-    /// Calls `visit` with some columns of the rows of one row group until it answers false. What is
-    /// null reads as NaN.
+    /// Calls `visit` with some columns of the rows of one row group until it returns false. Null
+    /// reads as NaN.
     ///
     /// # Errors
     ///
@@ -141,11 +141,11 @@ impl Table {
 }
 
 impl NumberTable {
-    /// Looks at a file or object that has `len` bytes.
+    /// Inspects a file or object of `len` bytes.
     ///
     /// # Errors
     ///
-    /// When it can't be read, is no Parquet, or has a column that holds no plain numbers.
+    /// When it can't be read, is not Parquet, or has a column that holds no plain numbers.
     pub fn inspect(location: &str, len: u64) -> Result<Self, InputError> {
         let Table { columns, groups } = Table::inspect(location, len)?;
         let columns = columns.into_iter().map(|column| match column.objection {
@@ -161,8 +161,7 @@ impl NumberTable {
         })
     }
 
-    /// Calls `visit` with the rows of one row group until it answers false. What is null reads as
-    /// NaN.
+    /// Calls `visit` with the rows of one row group until it returns false. Null reads as NaN.
     ///
     /// # Errors
     ///

@@ -35,19 +35,19 @@ pub struct Found {
 }
 
 impl Found {
-    /// What its name says of it.
+    /// The format and compression that its name implies.
     #[must_use]
     pub fn guess(&self) -> (Format, Compression) {
         guess(&self.location)
     }
 }
 
-/// Finds the files and objects that `inputs` name, as [`crate::plan_splits`] does, without looking
-/// into them.
+/// Finds the files and objects that `inputs` name, as [`crate::plan_splits`] does, without reading
+/// them.
 ///
 /// # Errors
 ///
-/// When an input names nothing, or can't be looked at.
+/// When an input names nothing, or is inaccessible.
 pub fn find_inputs(inputs: &[String]) -> Result<Vec<Found>, InputError> {
     let mut found = Vec::new();
     // The shell expands `out/*` to these too.
@@ -61,11 +61,11 @@ pub fn find_inputs(inputs: &[String]) -> Result<Vec<Found>, InputError> {
     Ok(found)
 }
 
-/// How many bytes a file or object has now that was found earlier; none if it is gone.
+/// The current size of a file or object that was found earlier; `None` if it is gone.
 ///
 /// # Errors
 ///
-/// When it can't be looked at.
+/// If it is inaccessible.
 pub fn len_now(location: &str) -> Result<Option<u64>, InputError> {
     if is_url(location) {
         return object_len(location);

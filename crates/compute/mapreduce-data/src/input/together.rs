@@ -13,12 +13,12 @@ use crate::split::{Format, InputOptions, Split};
 /// offsets in its rows as JSON.
 pub(super) const ROW_POSITIONS: u64 = 1 << (limits::POSITION_BITS - 1);
 
-/// Says which splits of a plan each task reads: the next few, in their order.
+/// Groups consecutive splits of a plan into tasks.
 ///
-/// Only whole files are put together, of one input, up to [`InputOptions::split_bytes`] and
-/// [`limits::FILES_MAX`], and only where there are more than [`limits::TASKS_MIN`] (or four for each slot):
-/// fewer tasks would not be faster, and harder to share out evenly. The same plan always gives the same
-/// tasks.
+/// Only whole files of one input are grouped, up to [`InputOptions::split_bytes`] and
+/// [`limits::FILES_MAX`], and only where there are more than [`limits::TASKS_MIN`] (or four for
+/// each slot): fewer tasks would not be faster, and harder to balance. The same plan always gives
+/// the same tasks.
 #[must_use]
 pub fn group_splits(splits: Vec<Split>, options: &InputOptions) -> Vec<Vec<Split>> {
     let tasks = limits::TASKS_MIN.max(options.splits_min.saturating_mul(4));
@@ -53,7 +53,7 @@ fn is_same(one: &Split, other: &Split) -> bool {
     one.input == other.input && one.location == other.location
 }
 
-/// What a split holds.
+/// A summary of a split's contents.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Contents {
     /// How many records.
@@ -117,7 +117,8 @@ pub fn read_columns_like(
     read_contents(split)
 }
 
-/// The input digest of a task whose splits have these: of one alone, its own.
+/// The input digest of a task whose splits have these digests. For a single split it is that
+/// split's.
 #[must_use]
 pub fn input_digest(splits: &[Digest]) -> Digest {
     if let [one] = splits {

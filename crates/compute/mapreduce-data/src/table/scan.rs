@@ -10,7 +10,7 @@ use crate::split::{CsvOptions, Format, Split};
 use crate::table::sample::{self, Evidence, Record};
 use crate::table::{Cell, Column, Dialect, Header, Kind, Schema, formatted, json, positional_name};
 
-/// What the user said about a table's files.
+/// The user's options for a table's files.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ScanOptions {
@@ -147,7 +147,7 @@ impl<'a> Scan<'a> {
         file.names().nth(position).filter(|_| is_csv)
     }
 
-    /// Takes a first row for a header if it has one of these names and nothing speaks against it.
+    /// Treats a first row as a header if it has one of these names and nothing contradicts that.
     pub fn suggest_names(&mut self, names: &[String]) {
         for file in &mut self.files {
             if self.options.header == Header::Auto
@@ -180,7 +180,7 @@ impl<'a> Scan<'a> {
     ///
     /// # Errors
     ///
-    /// When files without a header differ in their delimiter, or a file can't be cut again.
+    /// When files without a header differ in their delimiter, or a file can't be split again.
     pub fn finish(mut self) -> Result<(Schema, Vec<Split>), TaskError> {
         let known: BTreeSet<String> = self.names().into_iter().collect();
         for file in &mut self.files {

@@ -3,10 +3,10 @@
 use mapreduce_data::Split;
 use serde::{Deserialize, Serialize};
 
-/// What one map reads: a part of a file, or several small files.
+/// One map's input: a part of a file, or several small files.
 ///
-/// One split is written as itself. Several are written as runs of files that differ in name and length
-/// alone, so that a job with a million files has a specification of some megabytes.
+/// One split is written as itself. Several are written as runs of files that differ in name and
+/// length alone, so that a job with a million files has a specification of some megabytes.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(into = "Written", try_from = "Written")]
 pub struct MapInput(Vec<Split>);
@@ -18,7 +18,7 @@ impl MapInput {
         &self.0
     }
 
-    /// The split, if it is one alone.
+    /// The split, if there is only one.
     #[must_use]
     pub fn single(&self) -> Option<&Split> {
         match self.0.as_slice() {

@@ -75,7 +75,7 @@ pub enum Warning {
     OtherStore(Box<str>),
     /// The named region treats this one as a member, but has not sent its address.
     Unintroduced(Box<str>),
-    /// The named member is not heard.
+    /// The named member is unreachable.
     Away(Box<str>),
     /// The named member's timestamps are in the future.
     ClockAhead(Box<str>),
@@ -125,7 +125,7 @@ impl fmt::Display for Warning {
 }
 
 impl Region {
-    /// Everything that is wrong at the moment.
+    /// All current warnings.
     #[must_use]
     pub fn warnings(&self, moment: Moment) -> Vec<Warning> {
         let membership = &self.membership;

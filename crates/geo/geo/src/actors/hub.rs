@@ -32,7 +32,7 @@ pub struct Health {
     pub set_aside: u64,
     /// The requests that it can serve.
     pub access: Access,
-    /// Everything that is wrong at the moment.
+    /// All current warnings.
     pub warnings: Vec<Warning>,
     /// Its version vector.
     pub known: Vector,
