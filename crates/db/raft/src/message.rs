@@ -167,7 +167,7 @@ pub struct AppendEntries {
     pub term: Term,
     /// The follower's membership session.
     pub session: Session,
-    /// The index that precedes the entries; zero skips the consistency check.
+    /// The index that precedes the entries. Zero matches every log.
     pub prev_index: LogIndex,
     /// The term of that entry.
     pub prev_term: Term,
