@@ -163,7 +163,7 @@ impl fmt::Debug for Desk {
 }
 
 impl Desk {
-    /// A desk with a name that no other one has or had.
+    /// A desk with a unique name, which is never reused.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self {
@@ -193,7 +193,7 @@ impl Desk {
         self.waiting.push_back(request);
     }
 
-    /// Requests that were not looked at yet.
+    /// The number of requests that have not been evaluated yet.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.len()
@@ -387,8 +387,8 @@ impl Desk {
 
     /// The database refused the transaction without executing it: fails the waiting requests.
     ///
-    /// Returns false where that would be no answer: the fate of a transaction is open, so the same action
-    /// must be done again until it is known.
+    /// Returns false if a transaction's outcome is unknown: the same action must then be retried
+    /// until it is known.
     #[must_use]
     pub fn on_trouble(&mut self, trouble: &Refusal) -> bool {
         if matches!(self.phase, Phase::Doubt(_)) {

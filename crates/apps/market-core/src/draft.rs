@@ -297,7 +297,7 @@ pub fn read_lines<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<Vec<T>
         .collect()
 }
 
-/// Why a rule ended before its end.
+/// Why a rule stopped early.
 #[derive(Debug)]
 pub enum Halt {
     /// Records must be loaded first; then it runs again.
@@ -343,7 +343,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// [`Halt::Missing`] unless all are here.
+    /// [`Halt::Missing`] unless all are loaded.
     pub fn need(&mut self, keys: impl IntoIterator<Item = Key>) -> Result<(), Halt> {
         let before = self.missing.len();
         for key in keys {

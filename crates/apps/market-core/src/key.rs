@@ -72,7 +72,7 @@ impl Key {
         format!("{}/", self.0)
     }
 
-    /// The first of the parts that the key was made of.
+    /// The key's first part.
     #[must_use]
     pub fn first_part(&self) -> Option<String> {
         parts(&self.0).1.into_iter().next()

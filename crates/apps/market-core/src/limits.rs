@@ -33,15 +33,16 @@ pub const HOLDS_MAX: usize = 2_000;
 /// The number of wishes for one item that are stored and notified as one page.
 pub const WISHES_TOGETHER: usize = 200;
 
-/// Requests that are decided together, and written in one transaction. So many of the longest descriptions
-/// fit the 16 MiB that it may have, each character escaped.
+/// The limit on requests per transaction. This many of the longest descriptions, fully escaped, fit
+/// its 16 MiB.
 pub const ROUND_REQUESTS_MAX: usize = 700;
 
 /// Requests per transaction while an audit runs. A before-image is escaped a second time, so a
 /// change can take three times its usual bytes.
 pub const SNAPSHOT_ROUND_REQUESTS_MAX: usize = ROUND_REQUESTS_MAX / 3;
 
-/// Records that one transaction compares or writes, about: a transaction of the database takes 10,000.
+/// The target number of records that one transaction compares or writes. The database's limit is
+/// 10,000.
 pub const ROUND_RECORDS_AIM: usize = 4_000;
 
 /// Records that are kept in memory between transactions.

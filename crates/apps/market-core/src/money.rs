@@ -152,7 +152,7 @@ impl Money {
     ///
     /// # Errors
     ///
-    /// When it is no amount, or has more digits than the currency.
+    /// When it is not an amount, or has more digits than the currency.
     pub fn parse(text: &str, currency: Currency) -> Result<Self, Refusal> {
         let refuse = |why: &str| Refusal::invalid(format!("{text:?} is not a price: {why}"));
         let like = "write it like 12.50";

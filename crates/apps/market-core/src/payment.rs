@@ -60,7 +60,7 @@ pub enum Event {
     Declined,
 }
 
-/// A provider's message. The shell has made sure that it is the provider's.
+/// A provider's message, which the shell has authenticated.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Message {
     /// The provider.
@@ -300,7 +300,7 @@ fn refund(draft: &mut Draft<'_>, buyer: &Party, order: &mut Order, at: usize, mi
     note(draft, What::Refunded, buyer, &order.id, amount);
 }
 
-/// The provider has given the money back.
+/// Records that the provider has completed a refund.
 ///
 /// # Errors
 ///

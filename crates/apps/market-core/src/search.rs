@@ -111,7 +111,7 @@ pub struct Found {
     pub counts: BTreeMap<Category, usize>,
     /// The cursor of the next page, if there is one.
     pub next: Option<Cursor>,
-    /// Whether no item has all words of the query, and these have some.
+    /// Whether no item matches all words of the query, so that these match only some.
     pub is_near: bool,
 }
 
@@ -298,7 +298,8 @@ impl Index {
         }
     }
 
-    /// Items whose name has this text in it, in any case; of a category or any; by their numbers.
+    /// The items whose name contains this text, ignoring case, optionally of one category, in id
+    /// order.
     #[must_use]
     pub fn named(&self, part: &str, category: Option<Category>) -> Vec<u64> {
         let fits = |facts: &Facts| category.is_none_or(|category| category == facts.category);

@@ -39,7 +39,7 @@ fn digest(uuid: &str) -> Box<str> {
 ///
 /// # Errors
 ///
-/// When the address is registered, by whomever.
+/// When the address is already registered.
 pub fn register(draft: &mut Draft<'_>, party: &Party, uuid: &str) -> Result<(), Halt> {
     if uuid.trim().is_empty() || uuid.len() > WORD_BYTES_MAX {
         let why = format!("a uuid has 1 to {WORD_BYTES_MAX} bytes");

@@ -34,7 +34,7 @@ const LINES_MAX: usize = 256;
 /// Items that are read at a time.
 const TOGETHER: usize = 1_000;
 
-/// The header that names the field of goods that is wrong, where it is one.
+/// The header that names the invalid field of an item, if there is one.
 pub const COLUMN: &str = "kontiki-column";
 
 /// Converts a refused row to a status that names the column at fault.

@@ -26,7 +26,7 @@ impl Console {
     ///
     /// # Errors
     ///
-    /// When the system has no thread for it.
+    /// If its thread cannot be started.
     pub fn printing() -> std::io::Result<Self> {
         let (sender, lines) = sync_channel::<String>(WAITING_MAX);
         let print = move || {

@@ -264,13 +264,13 @@ impl Server {
         })
     }
 
-    /// Where the gRPC services are, with the port that the system chose.
+    /// The gRPC listener's address, with the port that the system chose.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.listener.local_addr()
     }
 
-    /// Where the shop on the web is.
+    /// The web shop's address.
     #[must_use]
     pub fn web_addr(&self) -> Option<SocketAddr> {
         self.web.as_ref().map(Listener::local_addr)

@@ -32,7 +32,7 @@ impl Scale {
         }
     }
 
-    /// The scale with this exponent, as another process found it.
+    /// The scale with this exponent, as computed by another process.
     #[must_use]
     pub const fn from_exponent(exponent: i32) -> Self {
         Self { exponent }
@@ -258,7 +258,7 @@ impl Exact {
         }
     }
 
-    /// Adds a number that is no larger than promised.
+    /// Adds a number within the bound.
     #[inline]
     pub fn add(&mut self, value: f64) {
         let bits = value.to_bits();
@@ -292,8 +292,7 @@ impl Exact {
         }
     }
 
-    /// A `largest` that gives the same steps, and still does if its last bits change on the way to
-    /// another process.
+    /// A `largest` that gives the same steps, even if its last bits are rounded in transit.
     #[must_use]
     pub fn largest(self) -> f64 {
         0.75 * power_of_two(self.exponent)

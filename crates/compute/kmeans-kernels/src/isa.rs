@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A way to run the kernels. All of them give the same bits.
+/// An instruction set for the kernels. All give bit-identical results.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Isa {
     /// Plain Rust. On a CPU without fused multiply-add each one is a call, and slow.
@@ -45,7 +45,7 @@ impl Isa {
         }
     }
 
-    /// Every way that this CPU can run.
+    /// All instruction sets that this CPU supports.
     #[must_use]
     pub fn all_here() -> Vec<Self> {
         let all = [Self::Portable, Self::Avx2, Self::Avx512];

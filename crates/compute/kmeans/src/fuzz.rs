@@ -75,7 +75,7 @@ pub fn file(bytes: &[u8]) {
     assert_eq!(read(1), read(3), "the division shows");
 }
 
-/// Good files.
+/// Seed files.
 ///
 /// # Panics
 ///

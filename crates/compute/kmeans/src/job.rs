@@ -62,7 +62,7 @@ pub enum JobError {
         /// Coordinates of the input.
         dimension: usize,
     },
-    /// A task was given out again and again.
+    /// A task exceeded its limit of attempts.
     #[error("{task} failed {attempts} times; the last answer: {last}")]
     Attempts {
         /// Which task.
@@ -75,7 +75,7 @@ pub enum JobError {
     /// A worker could not be started.
     #[error("cannot start a worker")]
     Spawn(#[source] std::io::Error),
-    /// No process is left to work on it.
+    /// No worker is left.
     #[error("no {0} is left: all of them were lost")]
     NobodyLeft(&'static str),
     /// A worker refused, and another would too.
@@ -168,7 +168,7 @@ pub struct Iteration {
     pub reseeded: Vec<u32>,
     /// Clusters that were empty and stayed where they were: no point is apart from its centroid.
     pub empty: Vec<u32>,
-    /// Points that their bounds did not decide.
+    /// Points that their bounds could not prune.
     pub visited: u64,
     /// Distances that were evaluated.
     pub evaluated: u64,
@@ -199,7 +199,7 @@ pub struct Outcome {
     pub runs: Vec<f64>,
     /// An evenly spaced sample of the points, as they were read.
     pub sample: Vec<f64>,
-    /// The time of all iterations of all runs, and nothing else.
+    /// The time spent in the iterations of all runs.
     pub iterating: Duration,
     /// The run and the iteration of the checkpoint from which the job resumed, if it did.
     pub resumed: Option<(u32, usize)>,

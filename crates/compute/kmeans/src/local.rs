@@ -20,7 +20,7 @@ struct Local<'a> {
 ///
 /// # Errors
 ///
-/// As the same job with processes, except for what can happen to them.
+/// As for a job with processes, except for worker failures.
 pub fn fit(
     dataset: &Dataset,
     options: &Options,

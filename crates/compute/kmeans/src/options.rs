@@ -66,7 +66,7 @@ pub struct Options {
     pub seed: u64,
     /// How the first centroids are found.
     pub init: Init,
-    /// The whole job is run so often, with other seeds, and the best run is kept.
+    /// The number of runs with different seeds, of which the best is kept.
     pub restarts: u32,
     /// Use about this many rows per iteration instead of all.
     pub mini_batch: Option<u64>,

@@ -270,7 +270,7 @@ fn header(names: &[String]) -> String {
     names.join(",") + "\n"
 }
 
-/// Rows of numbers that read back as the same numbers.
+/// Formats rows as CSV that parses back to the same numbers.
 #[must_use]
 pub fn csv(values: &[f64], dimension: usize) -> String {
     let mut text = String::new();

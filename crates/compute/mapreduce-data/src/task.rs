@@ -44,7 +44,7 @@ pub struct MapTask {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ShuffleCompression {
-    /// If it saves half or more; re-evaluated periodically.
+    /// If it shrinks a block to a third or less; re-evaluated periodically.
     #[default]
     Auto,
     /// Every block that gets smaller.

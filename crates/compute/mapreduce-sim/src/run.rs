@@ -39,9 +39,9 @@ pub struct Summary {
     pub succeeded: bool,
     /// Tasks that were executed twice and compared.
     pub audits: u64,
-    /// Seconds until the end, in the world's time.
+    /// The job's duration in virtual seconds.
     pub seconds: u64,
-    /// Of everything that happened: the same for the same seed.
+    /// A hash of all events, which is the same for the same seed.
     pub hash: u64,
 }
 

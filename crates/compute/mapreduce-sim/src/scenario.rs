@@ -59,7 +59,8 @@ pub struct Scenario {
     pub crashes: Vec<Crash>,
     /// When the second coordinator begins, if it does.
     pub second: Option<Duration>,
-    /// The coordinator dies when this batch arrives at the store: whether it is written first.
+    /// The batch at whose arrival in the store the coordinator dies, and whether it is written
+    /// first.
     pub die_at_batch: Option<(u64, bool)>,
     /// During faults, coordinators take over after a very short timeout.
     pub hasty: bool,

@@ -85,7 +85,7 @@ impl Machine {
         bytes.freeze()
     }
 
-    /// The state in bytes; `None` if they are damaged.
+    /// Decodes a state; `None` if the bytes are corrupt.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, crc) = bytes.split_last_chunk::<4>()?;

@@ -245,7 +245,7 @@ impl LogStore {
         self.base.index.plus(self.slots.len() as u64)
     }
 
-    /// The last entry that a crash certainly leaves: the truth, whatever the core believes.
+    /// The last entry that certainly survives a crash, regardless of what the core believes.
     #[must_use]
     pub fn durable_last(&self) -> LogIndex {
         let count = self.slots.partition_point(|slot| slot.end <= self.synced);

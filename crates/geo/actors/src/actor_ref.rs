@@ -74,7 +74,7 @@ impl<M> ActorRef<M> {
         self.control.watch(Box::new(then));
     }
 
-    /// How many more messages the mailbox takes at the moment.
+    /// The mailbox's free capacity.
     #[must_use]
     pub fn room(&self) -> usize {
         self.mail.room()

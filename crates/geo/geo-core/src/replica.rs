@@ -319,8 +319,8 @@ impl Replica {
         self.is_watched = is_watched;
     }
 
-    /// Merges up to `count` changes, and shows `seen` each that took effect. Of the first table, it
-    /// shows only the requests for coins. True if more remain.
+    /// Merges up to `count` changes, and passes each that took effect to `seen`. Of the initial
+    /// table, it passes only the requests for coins. True if more remain.
     pub fn merge(&mut self, mut count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
         while count > 0 {
             count -= 1;

@@ -69,7 +69,7 @@ struct Keys {
 /// The effect of a change.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Applied {
-    /// The key holds it now, instead of this change.
+    /// The change was applied. Holds the change that it replaced, if any.
     Won(Option<Change>),
     /// The key holds something newer, so this change had no effect.
     Lost(Change),

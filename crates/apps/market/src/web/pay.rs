@@ -36,7 +36,7 @@ const REFUNDS_MAX: usize = 1_000;
 /// A payment provider.
 #[derive(Clone)]
 pub struct Provider {
-    /// Its name in records and addresses: small letters and digits.
+    /// Its name in records and URLs: lowercase letters and digits.
     pub name: Box<str>,
     /// The name shown to buyers.
     pub title: Box<str>,

@@ -9,7 +9,7 @@ use super::{Staging, picture};
 use crate::job::{JobError, Outcome};
 use crate::limits::SILHOUETTE_POINTS_MAX;
 
-/// How good the clusters of one job are.
+/// The quality of one job's clusters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Score {

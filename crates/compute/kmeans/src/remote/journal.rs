@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::job::JobError;
 
-/// A protocol of a job, for people. Does nothing unless it was opened.
+/// A human-readable log of a job. Does nothing unless it was opened.
 #[derive(Debug, Default)]
 pub struct Journal {
     open: Option<Open>,

@@ -31,7 +31,7 @@ pub struct Setup {
     pub tls: Option<Tls>,
     /// Threads of a mapper.
     pub threads: usize,
-    /// A worker that is silent for longer is taken for lost.
+    /// A worker that is silent for longer counts as lost.
     pub lease: Duration,
     /// Instructions to use.
     pub isa: Isa,
@@ -41,7 +41,7 @@ pub struct Setup {
     pub delay: Duration,
     /// For tests: see `WorkerConfig`.
     pub die_at_fetch: Option<u32>,
-    /// Also lay out the original's files here.
+    /// Also write the coursework's file layout here.
     pub compat_directory: Option<PathBuf>,
 }
 

@@ -42,7 +42,7 @@ impl ReadCheck {
     ///
     /// # Errors
     ///
-    /// When this one has.
+    /// If this key has been.
     pub fn inherited(
         &self,
         node: NodeId,

@@ -20,7 +20,7 @@ const PROPERTY: &str = "state_machine_safety";
 pub struct AppliedEntry {
     /// The entry's term.
     pub term: Term,
-    /// A client's bytes, if it holds such.
+    /// A client's bytes, if the entry has any.
     pub data: Option<Bytes>,
     payload: u64,
     /// The state machine's chain after it.

@@ -60,7 +60,7 @@ pub struct Outputs {
     pub events: Vec<Event>,
     /// Indexes of snapshots that replaced the state.
     pub installed: Vec<LogIndex>,
-    /// Snapshots sent to the end for a leader elsewhere.
+    /// Snapshots that this node finished sending on behalf of a leader.
     pub pulled: u64,
     /// How often it quiesced as the leader.
     pub dozes: u64,
