@@ -52,7 +52,7 @@ struct Args {
     /// "bitcoin-cli -regtest": it gives the templates and judges the blocks too
     #[arg(long, value_name = "COMMAND")]
     node: Option<Node>,
-    /// More words for `kontiki miner block`, such as --server=127.0.0.1:6060
+    /// More words for `kontiki miner block`, such as --endpoint=127.0.0.1:6060
     #[arg(last = true)]
     words: Vec<String>,
 }
