@@ -162,7 +162,7 @@ struct Pairs {
     value_bytes: usize,
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Not counted, before.
+    /// Seconds of load before the measurement.
     #[arg(long, default_value_t = 2.0)]
     warmup: f64,
 }
@@ -206,7 +206,7 @@ struct Watches {
 
 #[derive(clap::Args, Clone, Debug)]
 struct Events {
-    /// A node's gRPC door.
+    /// `host:port` of a node's gRPC listener.
     #[arg(long)]
     endpoint: String,
     /// Writes a second, of all clients together.
@@ -220,7 +220,7 @@ struct Events {
     value_bytes: usize,
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Not counted, before.
+    /// Seconds of load before the measurement.
     #[arg(long, default_value_t = 2.0)]
     warmup: f64,
 }
@@ -252,7 +252,7 @@ struct Locks {
     endpoint: String,
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Not counted, before.
+    /// Seconds of load before the measurement.
     #[arg(long, default_value_t = 2.0)]
     warmup: f64,
 }

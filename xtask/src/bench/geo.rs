@@ -31,7 +31,7 @@ const MIXED_CLIENTS: u32 = 64;
 /// How leaders serve reads, by the names that operators use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Policy {
-    /// ReadIndex: a quorum round for each batch of reads.
+    /// `ReadIndex`: a quorum round for each batch of reads.
     Off,
     /// A new leader waits for the old lease.
     WaitOut,

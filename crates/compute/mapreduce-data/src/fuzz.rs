@@ -190,8 +190,10 @@ fn records(text: &[u8], split: &Split) -> Option<Vec<(u64, Vec<u8>)>> {
 const RECORDS_MAX: usize = 1 << 20;
 
 /// Checks that a file yields the same records however it is split, and that a compressed one is
-/// decompressed or rejected. The first byte selects the format and whether the file is inspected;
-/// the second, the split point.
+/// decompressed or rejected.
+///
+/// The first byte selects the format and whether the file is inspected; the second, the split
+/// point.
 ///
 /// # Panics
 ///

@@ -107,7 +107,7 @@ impl Readers {
 }
 
 impl Raft {
-    /// Requests a linearizable read by ReadIndex; a follower forwards the request to its leader.
+    /// Requests a linearizable read by `ReadIndex`; a follower forwards the request to its leader.
     /// The result is [`Event::ReadReady`] or [`Event::ReadFailed`].
     ///
     /// # Errors

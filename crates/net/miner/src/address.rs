@@ -21,7 +21,7 @@ const CHECK_DIGITS: usize = 6;
 /// An invalid Bitcoin address.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AddressError {
-    /// It is neither Base58Check nor Bech32.
+    /// It is neither `Base58Check` nor Bech32.
     #[error("not a Bitcoin address")]
     Form,
     /// The checksum does not match.

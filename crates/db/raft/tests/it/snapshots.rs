@@ -1,4 +1,4 @@
-//! What becomes of a snapshot when a disk can't do what it should, or pieces come twice or too late.
+//! Snapshot transfers under disk failures, and with duplicated or late chunks.
 
 use raft::{
     ChunkRead, Config, HardState, Message, Raft, SnapshotAction, SnapshotFailure, SnapshotId,
