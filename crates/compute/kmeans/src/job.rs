@@ -62,20 +62,20 @@ pub enum JobError {
         /// Coordinates of the input.
         dimension: usize,
     },
-    /// A task was given out again and again.
+    /// A task exceeded its limit of attempts.
     #[error("{task} failed {attempts} times; the last answer: {last}")]
     Attempts {
         /// Which task.
         task: String,
         /// How often it was tried.
         attempts: u32,
-        /// What was wrong in the end.
+        /// The last error.
         last: String,
     },
     /// A worker could not be started.
     #[error("cannot start a worker")]
     Spawn(#[source] std::io::Error),
-    /// No process is left to work on it.
+    /// No worker is left.
     #[error("no {0} is left: all of them were lost")]
     NobodyLeft(&'static str),
     /// A worker refused, and another would too.
@@ -127,7 +127,7 @@ pub(crate) trait Cluster {
     ) -> Result<(), JobError>;
 }
 
-/// Something that happened.
+/// A job's progress event.
 #[derive(Clone, Debug)]
 pub enum Event<'a> {
     /// The input was read.
@@ -144,11 +144,11 @@ pub enum Event<'a> {
         /// Row after row.
         centers: &'a [f64],
     },
-    /// An iteration is over.
+    /// An iteration has finished.
     Iterated {
         /// Counted from 1.
         run: u32,
-        /// What it did.
+        /// Its statistics.
         report: &'a Iteration,
         /// The new centroids.
         centers: &'a [f64],
@@ -168,7 +168,7 @@ pub struct Iteration {
     pub reseeded: Vec<u32>,
     /// Clusters that were empty and stayed where they were: no point is apart from its centroid.
     pub empty: Vec<u32>,
-    /// Points that their bounds did not decide.
+    /// Points that their bounds could not prune.
     pub visited: u64,
     /// Distances that were evaluated.
     pub evaluated: u64,
@@ -176,7 +176,7 @@ pub struct Iteration {
     pub milliseconds: f64,
 }
 
-/// What a job found.
+/// A job's result.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// Points.
@@ -197,9 +197,9 @@ pub struct Outcome {
     pub best_run: u32,
     /// The inertia of every run.
     pub runs: Vec<f64>,
-    /// Every so many points, as they were read.
+    /// An evenly spaced sample of the points, as they were read.
     pub sample: Vec<f64>,
-    /// The time of all iterations of all runs, and nothing else.
+    /// The time spent in the iterations of all runs.
     pub iterating: Duration,
     /// The run and the iteration of the checkpoint from which the job resumed, if it did.
     pub resumed: Option<(u32, usize)>,

@@ -26,7 +26,7 @@ enum Task {
     Calm,
 }
 
-/// What a run was.
+/// A run's summary.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Summary {
     /// Batches that arrived at the journal.
@@ -39,9 +39,9 @@ pub struct Summary {
     pub succeeded: bool,
     /// Tasks that were executed twice and compared.
     pub audits: u64,
-    /// Seconds until the end, in the world's time.
+    /// The job's duration in virtual seconds.
     pub seconds: u64,
-    /// Of everything that happened: the same for the same seed.
+    /// A hash of all events, which is the same for the same seed.
     pub hash: u64,
 }
 
@@ -49,7 +49,7 @@ pub struct Summary {
 ///
 /// # Errors
 ///
-/// The property that didn't hold, and how to see it again.
+/// The violated property, and how to reproduce it.
 pub fn run(seed: u64) -> Result<Summary, Box<Failure>> {
     run_with(&Scenario::draw(seed))
 }

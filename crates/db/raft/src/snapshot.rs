@@ -25,51 +25,50 @@ use crate::raft::{Raft, Role};
 /// A snapshot action for the driver.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum SnapshotAction {
-    /// At the sender: read a piece and answer with
-    /// [`crate::Raft::on_snapshot_chunk_read`] or `on_snapshot_failed`.
+    /// At the sender: read a chunk and answer with [`crate::Raft::on_snapshot_chunk_read`] or
+    /// `on_snapshot_failed`.
     ReadChunk {
         /// The follower it is for.
         to: NodeId,
-        /// Which snapshot; `None`: take one (or choose a recent one) at an applied
-        /// index not before [`crate::Raft::base`], and say which it is in the answer.
+        /// Which snapshot; `None`: take one (or choose a recent one) at an applied index not before
+        /// [`crate::Raft::base`], and return its id.
         snapshot: Option<SnapshotId>,
-        /// Where the piece begins.
+        /// The chunk's offset.
         offset: u64,
         /// How long it may be.
         bytes_max: usize,
-        /// A snapshot of a state before this index is of no use.
+        /// The minimum index of a usable snapshot.
         floor: LogIndex,
     },
-    /// At the sender: this follower needs no more of that snapshot.
+    /// At the sender: this follower no longer needs that snapshot.
     Release {
         /// The follower.
         to: NodeId,
         /// The snapshot.
         snapshot: SnapshotId,
     },
-    /// At the receiver: write the piece at its offset (offset 0 begins a new file), and
-    /// answer with [`crate::Raft::on_snapshot_chunk_stored`] or `on_snapshot_failed`.
+    /// At the receiver: write the chunk at its offset (offset 0 begins a new file), and answer with
+    /// [`crate::Raft::on_snapshot_chunk_stored`] or `on_snapshot_failed`.
     StoreChunk {
         /// The sender.
         from: NodeId,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// Where the piece begins.
+        /// The chunk's offset.
         offset: u64,
-        /// The piece.
+        /// The chunk.
         data: Bytes,
     },
-    /// At the receiver: all pieces are stored. Replace the state machine's state,
-    /// durably and atomically, and keep `base` with it; then call
-    /// [`crate::Raft::on_snapshot_installed`] or `on_snapshot_failed`. Until then no
-    /// committed entries are handed out.
+    /// At the receiver: all chunks are stored. Replace the state machine's state, durably and
+    /// atomically, and keep `base` with it; then call [`crate::Raft::on_snapshot_installed`] or
+    /// `on_snapshot_failed`. Until then no committed entries are handed out.
     Install {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// What it stands for.
+        /// The snapshot's log position and membership.
         base: LogBase,
     },
-    /// At the receiver: forget the pieces.
+    /// At the receiver: discard the stored chunks.
     Discard {
         /// The snapshot.
         snapshot: SnapshotId,
@@ -79,16 +78,16 @@ pub enum SnapshotAction {
 /// The answer to [`SnapshotAction::ReadChunk`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ChunkRead {
-    /// The follower, as asked.
+    /// The follower, as in the request.
     pub to: NodeId,
     /// The snapshot, as asked or chosen. Ids of one node never repeat, not even after
     /// a restart, unless the bytes are the same.
     pub snapshot: SnapshotId,
     /// The applied index the snapshot was taken at.
     pub index: LogIndex,
-    /// The offset, as asked.
+    /// The offset, as in the request.
     pub offset: u64,
-    /// The piece.
+    /// The chunk.
     pub data: Bytes,
     /// Whether it is the last one.
     pub done: bool,
@@ -102,7 +101,7 @@ pub enum SnapshotFailure {
         /// The follower.
         to: NodeId,
     },
-    /// Storing or installing; everything received is forgotten.
+    /// Storing or installing; all received chunks are discarded.
     Receive {
         /// The snapshot.
         snapshot: SnapshotId,
@@ -118,7 +117,7 @@ pub(crate) struct Receiving {
     pub(crate) base: LogBase,
     /// Bytes that the driver holds.
     pub(crate) held: u64,
-    /// The driver is storing a piece; whether it is the last one.
+    /// The driver is storing a chunk; whether it is the last one.
     storing: Option<bool>,
     pub(crate) installing: bool,
     /// What the next reply has to repeat.
@@ -135,7 +134,7 @@ impl Receiving {
 
 /// A snapshot chunk from any sender, with a verified checksum.
 #[derive(Clone, Debug)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) base: LogBase,
     pub(crate) snapshot: SnapshotId,
     pub(crate) offset: u64,
@@ -287,55 +286,55 @@ impl Raft {
         }
     }
 
-    pub(crate) fn on_install_snapshot(&mut self, from: NodeId, piece: InstallSnapshot) {
-        if !self.hear_leader(from, piece.term, piece.revoked, piece.lease) {
-            if piece.term < self.hard_state.term {
+    pub(crate) fn on_install_snapshot(&mut self, from: NodeId, chunk: InstallSnapshot) {
+        if !self.hear_leader(from, chunk.term, chunk.revoked, chunk.lease) {
+            if chunk.term < self.hard_state.term {
                 let outcome = SnapshotOutcome::Received { offset: 0 };
-                self.reply_to_piece(from, piece.session, piece.round, piece.snapshot, outcome);
+                self.reply_to_chunk(from, chunk.session, chunk.round, chunk.snapshot, outcome);
             }
             return;
         }
-        if piece.base.term > piece.term {
+        if chunk.base.term > chunk.term {
             self.misbehaved(from, Misbehaviour::EntriesOutOfOrder);
             return;
         }
-        if self.is_needless(&piece.base) {
+        if self.is_needless(&chunk.base) {
             self.acknowledge_base(
                 from,
-                piece.session,
-                piece.round,
-                piece.snapshot,
-                &piece.base,
+                chunk.session,
+                chunk.round,
+                chunk.snapshot,
+                &chunk.base,
             );
             return;
         }
-        if crc32c::crc32c(&piece.data) != piece.crc {
+        if crc32c::crc32c(&chunk.data) != chunk.crc {
             self.misbehaved(from, Misbehaviour::ChunkChecksum);
             return;
         }
         // The leader sends it itself by now.
         self.pulling = None;
-        let (session, round) = (piece.session, piece.round);
-        let piece = Piece {
-            base: piece.base,
-            snapshot: piece.snapshot,
-            offset: piece.offset,
-            done: piece.done,
-            data: piece.data,
+        let (session, round) = (chunk.session, chunk.round);
+        let chunk = Chunk {
+            base: chunk.base,
+            snapshot: chunk.snapshot,
+            offset: chunk.offset,
+            done: chunk.done,
+            data: chunk.data,
         };
-        self.take_piece(from, session, round, piece);
+        self.take_chunk(from, session, round, chunk);
     }
 
-    /// Stores a piece that follows the ones held; `leader` is told how far it is.
-    pub(crate) fn take_piece(
+    /// Stores a chunk that follows the ones held; `leader` is told how far it is.
+    pub(crate) fn take_chunk(
         &mut self,
         leader: NodeId,
         session: Session,
         round: Round,
-        piece: Piece,
+        chunk: Chunk,
     ) {
         let known = self.receiving.as_ref().is_some_and(|receiving| {
-            receiving.snapshot == piece.snapshot && receiving.base == piece.base
+            receiving.snapshot == chunk.snapshot && receiving.base == chunk.base
         });
         if !known {
             if self
@@ -348,8 +347,8 @@ impl Raft {
             self.discard_received();
             self.receiving = Some(Receiving {
                 from: leader,
-                snapshot: piece.snapshot,
-                base: piece.base,
+                snapshot: chunk.snapshot,
+                base: chunk.base,
                 held: 0,
                 storing: None,
                 installing: false,
@@ -363,23 +362,23 @@ impl Raft {
         if receiving.is_busy() {
             return;
         }
-        if piece.offset != receiving.held {
+        if chunk.offset != receiving.held {
             // A pulling follower asks again when the leader repeats its offer. Asking after every
             // duplicate chunk would duplicate all later chunks.
             if self.pulling.is_none() {
                 let outcome = SnapshotOutcome::Received {
                     offset: receiving.held,
                 };
-                self.reply_to_piece(leader, session, round, piece.snapshot, outcome);
+                self.reply_to_chunk(leader, session, round, chunk.snapshot, outcome);
             }
             return;
         }
-        receiving.storing = Some(piece.done);
+        receiving.storing = Some(chunk.done);
         self.snapshot_actions.push_back(SnapshotAction::StoreChunk {
             from: leader,
-            snapshot: piece.snapshot,
-            offset: piece.offset,
-            data: piece.data,
+            snapshot: chunk.snapshot,
+            offset: chunk.offset,
+            data: chunk.data,
         });
     }
 
@@ -433,7 +432,7 @@ impl Raft {
         self.outbox.promise(&self.persister, after, to, reply);
     }
 
-    fn reply_to_piece(
+    fn reply_to_chunk(
         &mut self,
         to: NodeId,
         session: Session,
@@ -476,7 +475,7 @@ impl Raft {
         let base = receiving.base.clone();
         if !done {
             let outcome = SnapshotOutcome::Received { offset: bytes };
-            self.reply_to_piece(from, session, round, snapshot, outcome);
+            self.reply_to_chunk(from, session, round, snapshot, outcome);
             self.pull_next();
         } else if self.is_needless(&base) {
             self.acknowledge_base(from, session, round, snapshot, &base);
@@ -487,7 +486,7 @@ impl Raft {
         }
     }
 
-    /// The answer to [`SnapshotAction::Install`]: the state machine stands at its base.
+    /// The answer to [`SnapshotAction::Install`]: the state machine is now at the snapshot's base.
     pub fn on_snapshot_installed(&mut self, now: Instant, snapshot: SnapshotId) {
         self.now = self.now.max(now);
         let this =
@@ -540,7 +539,7 @@ impl Raft {
         }
     }
 
-    /// The driver couldn't do what a [`SnapshotAction`] asked for.
+    /// Reports that a [`SnapshotAction`] failed.
     pub fn on_snapshot_failed(&mut self, now: Instant, failure: SnapshotFailure) {
         self.now = self.now.max(now);
         match failure {
@@ -567,11 +566,11 @@ impl Raft {
         }
     }
 
-    /// Drops the log through `through`, which the state machine holds durably.
+    /// Compacts the log through `through`, which the state machine holds durably.
     ///
-    /// Returns the log's new base, to be given to storage; `None` if nothing is gained.
-    /// Followers that still need those entries will get a snapshot: see
-    /// [`Self::progress`] before compacting.
+    /// Returns the log's new base, to be given to storage; `None` if there is nothing to compact.
+    /// Followers that still need those entries will get a snapshot: see [`Self::progress`] before
+    /// compacting.
     ///
     /// # Panics
     ///

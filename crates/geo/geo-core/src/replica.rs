@@ -312,14 +312,15 @@ impl Replica {
         });
     }
 
-    /// Says whether [`merge`](Self::merge) must show the changes of values and members, as it does
-    /// at first. If not, the replica shares a burst of them with the hub instead of copying each.
+    /// Sets whether [`merge`](Self::merge) must report the changes of values and members, as it
+    /// does by default. If not, the replica shares a burst of them with the hub instead of copying
+    /// each.
     pub const fn set_watched(&mut self, is_watched: bool) {
         self.is_watched = is_watched;
     }
 
-    /// Merges up to `count` changes, and shows `seen` each that took effect. Of the first table, it
-    /// shows only the requests for coins. True if more remain.
+    /// Merges up to `count` changes, and passes each that took effect to `seen`. Of the initial
+    /// table, it passes only the requests for coins. True if more remain.
     pub fn merge(&mut self, mut count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
         while count > 0 {
             count -= 1;
