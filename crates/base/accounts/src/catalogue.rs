@@ -52,7 +52,8 @@ impl Catalogue {
         self.commands.is_empty()
     }
 
-    /// The place of a command, in any case. `Some(None)`: it is one of Redis's that isn't here.
+    /// The index of a command, ignoring case. `Some(None)`: a Redis command that is not
+    /// implemented.
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<Option<usize>> {
         let name = str::from_utf8(name).ok()?.to_ascii_lowercase();

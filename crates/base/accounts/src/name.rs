@@ -6,10 +6,10 @@ use unicode_normalization::UnicodeNormalization as _;
 /// The longest name, in characters.
 pub const NAME_CHARS_MAX: usize = 64;
 
-/// A text that can't be a name.
+/// An invalid name.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum NameError {
-    /// Nothing that can be seen, or too much.
+    /// It is empty or too long.
     #[error("a name has 1 to {NAME_CHARS_MAX} characters")]
     Length,
     /// The name has leading or trailing whitespace.

@@ -45,7 +45,7 @@ struct Parsed {
     hash: Vec<u8>,
 }
 
-/// Hashes a password. Takes some 20 ms: not for a thread that serves others.
+/// Hashes a password. It takes about 20 ms, so do not call it on a thread that serves requests.
 ///
 /// # Panics
 ///
@@ -62,7 +62,7 @@ pub fn hash(digest: &Digest, salt: &[u8; SALT_BYTES], memory: &mut Memory) -> St
 ///
 /// # Errors
 ///
-/// When the text is no hash.
+/// If the text is not a hash.
 pub fn fits(digest: &Digest, text: &str, memory: &mut Memory) -> Result<bool, HashError> {
     let Parsed { params, salt, hash } = parse(text)?;
     let found = compute(params, digest, &salt, memory).ok_or(HashError)?;

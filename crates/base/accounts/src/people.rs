@@ -9,7 +9,7 @@ use crate::record::{Reader, Writer};
 
 const VERSION: u8 = 1;
 
-/// Changes whenever a password does: what was begun with an earlier one ends.
+/// Changes with every password change, which ends the sessions of the earlier password.
 pub type Stamp = [u8; 16];
 
 /// An account, as it is stored.
@@ -61,7 +61,7 @@ impl Account {
 pub struct Known {
     /// The SHA-256 of its secret.
     pub digest: [u8; 32],
-    /// Of the password that it was got with.
+    /// The stamp of the password that it was issued under.
     pub stamp: Stamp,
 }
 
@@ -85,9 +85,9 @@ impl Known {
 /// The purpose of a token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Use {
-    /// To say who asks. It ends soon.
+    /// A short-lived token that identifies the caller.
     Access,
-    /// To get new tokens.
+    /// A token that obtains new tokens.
     Refresh,
 }
 
@@ -100,7 +100,7 @@ pub struct Token {
     pub session: [u8; 16],
     /// Its secret.
     pub secret: [u8; 32],
-    /// Whose it is, see [`crate::name::fold`].
+    /// The owner's name: see [`crate::name::fold`].
     pub owner: String,
 }
 
@@ -146,7 +146,7 @@ impl Token {
         text
     }
 
-    /// The session as it stands in keys.
+    /// The session's name in keys.
     #[must_use]
     pub fn session_name(&self) -> String {
         hex::encode(self.session)

@@ -27,10 +27,10 @@ pub const RULES_BYTES_MAX: usize = 64 << 10;
 /// Why a rule has no effect. The texts are Redis's.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum RuleError {
-    /// It names nothing that there is.
+    /// It names an unknown command or category.
     #[error("Unknown command or category name in ACL")]
     Unknown,
-    /// It isn't written as a rule.
+    /// A syntax error.
     #[error("Syntax error")]
     Syntax,
     /// All keys are allowed already.
@@ -48,7 +48,7 @@ pub enum RuleError {
     /// There is no such password to remove.
     #[error("The password you are trying to remove from the user does not exist")]
     NoPassword,
-    /// A hash that isn't one.
+    /// An invalid password hash.
     #[error(
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
     )]
@@ -69,7 +69,7 @@ pub enum RuleError {
 pub enum Denied {
     /// The command itself.
     Command,
-    /// It is about a key that stands at this place among the arguments.
+    /// It concerns the key at this argument position.
     Key(usize),
 }
 
@@ -570,7 +570,7 @@ impl KeyPattern {
     }
 }
 
-/// Puts selectors together that were split at their spaces; the beginning of one that doesn't end is the error.
+/// Rejoins selectors that were split at their spaces. The error is the start of an unclosed one.
 ///
 /// # Errors
 ///

@@ -9,8 +9,8 @@ use crate::error::Hint;
 /// Addresses of one name that are looked at.
 const ADDRESSES_MAX: usize = 8;
 
-/// All that `host:port` stands for, as the system orders it; never empty. A server may listen on
-/// one of them only: `localhost` is `::1` first on many machines.
+/// The addresses of `host:port`, in the resolver's order; never empty. A server may listen on one
+/// of them only: `localhost` is `::1` first on many machines.
 ///
 /// # Errors
 ///

@@ -17,7 +17,7 @@ pub use private::{make_private_dir, open_private, replace_private};
 /// The mode of a directory that only the umask restricts.
 const DEFAULT_DIR_MODE: u32 = 0o777;
 
-/// Makes a directory and all its parents, unless they are there, so that they stay.
+/// Durably creates a directory and its missing parents.
 ///
 /// # Errors
 ///

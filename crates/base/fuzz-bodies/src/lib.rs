@@ -21,7 +21,7 @@ pub use mutate::Mutator;
 pub struct Target {
     /// Its name, also that of the binary in `fuzz/`.
     pub name: &'static str,
-    /// Takes any bytes; panics when a promise is broken.
+    /// Accepts any bytes, and panics if an invariant is violated.
     pub run: fn(&[u8]),
     /// Good input.
     pub samples: fn() -> Vec<Vec<u8>>,

@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Encoding {
-    /// No detection: its bytes are taken as they are, unpacked as its name says.
+    /// No detection: the bytes are used as they are, decompressed according to the file's name.
     #[default]
     Bytes,
-    /// Its first bytes tell how it is packed and written.
+    /// The compression and the encoding are detected from the first bytes.
     Auto,
-    /// In this one; how it is packed is looked at.
+    /// This encoding; the compression is detected.
     Named(CodePage),
 }
 
@@ -179,7 +179,7 @@ impl Look {
         }
     }
 
-    /// Looks at the start of a file, which may be all of it.
+    /// Inspects the start of a file, which may be all of it.
     #[must_use]
     pub fn at(head: &[u8], is_whole: bool, encoding: Encoding) -> Self {
         let mark = if head.starts_with(b"\xef\xbb\xbf") {

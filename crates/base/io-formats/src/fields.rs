@@ -38,7 +38,7 @@ pub fn field_len(bytes: &[u8], delimiter: u8) -> usize {
     memchr::memchr(delimiter, &bytes[at..]).map_or(bytes.len(), |found| at + found)
 }
 
-/// What a field says.
+/// A field's content, without quoting.
 #[must_use]
 #[inline]
 pub fn unquote(field: &[u8]) -> Cow<'_, [u8]> {
@@ -103,9 +103,9 @@ fn contains_any(text: &[u8], wanted: [u8; 4]) -> bool {
 /// decimal comma is no delimiter, and neither is a bar within a field.
 const DELIMITERS: [u8; 4] = [b'\t', b';', b',', b'|'];
 
-/// What is between the fields of these lines, unless it is something unusual or nothing.
+/// Detects the delimiter of these lines; `None` if it is absent or unusual.
 ///
-/// It is in every line, and best as often in each; but less than half of them may have none at all.
+/// It should occur equally often in every line, but fewer than half of the lines may lack it.
 #[must_use]
 pub fn delimiter<'a>(lines: impl Iterator<Item = &'a [u8]> + Clone) -> Option<u8> {
     let all = lines.filter(|line| !line.trim_ascii().is_empty());

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 /// The longest name of a counter, and the longest status line that is kept.
 pub const NAME_BYTES_MAX: usize = 256;
-/// What one part of an upload to an object store holds, unless there would be too many of them.
+/// The part size of an upload to an object store, unless that would need too many parts.
 pub const PART_BYTES: u64 = 8 << 20;
 /// The most parts of one upload; the stores take 10,000.
 pub const PARTS_MAX: u64 = 9_000;

@@ -27,14 +27,14 @@ pub struct Progress {
     status: Mutex<String>,
 }
 
-/// What [`Progress`] said at one moment.
+/// The values of a [`Progress`] at one moment.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ProgressSnapshot {
     /// Records read so far.
     pub input_records: u64,
     /// Bytes read so far, of `total_bytes`.
     pub input_bytes: u64,
-    /// Bytes that will be read as far as is known; 0 where it isn't.
+    /// The expected total of bytes to read; 0 if unknown.
     pub total_bytes: u64,
     /// Records emitted (map) or written (reduce) so far.
     pub output_records: u64,
@@ -44,7 +44,7 @@ pub struct ProgressSnapshot {
     pub uploaded_bytes: u64,
     /// Runs written because memory was full.
     pub spills: u64,
-    /// What a streaming program last said of itself (`reporter:status:`).
+    /// A streaming program's latest status text (`reporter:status:`).
     pub status: String,
 }
 

@@ -33,12 +33,12 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// The directory, if it is one.
     fn directory(&self) -> Option<&Path>;
 
-    /// What is directly in a folder, up to the first name of which `is_last` says that no more are
-    /// wanted: a bucket may hold millions of others.
+    /// Lists a folder's direct entries, stopping at the first name for which `is_last` holds: a
+    /// bucket may hold millions of others.
     ///
     /// # Errors
     ///
-    /// When it can't be looked at.
+    /// If it cannot be listed.
     fn entries(&self, folder: &str, is_last: fn(&str) -> bool)
     -> Result<Vec<String>, StorageError>;
 
@@ -49,29 +49,29 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// When it can't be read.
     fn open(&self, name: &str) -> Result<Option<Box<dyn Read>>, StorageError>;
 
-    /// Creates a small file unless it exists. Of several who try at once, one does it.
+    /// Creates a small file unless it exists. Of concurrent callers, exactly one succeeds.
     ///
     /// # Errors
     ///
-    /// When it can't be written; it may have been all the same.
+    /// If the write fails; it may still have taken effect.
     fn create(&self, name: &str, content: &[u8]) -> Result<Created, StorageError>;
 
-    /// Writes a small file, whatever was there.
+    /// Writes a small file, replacing any existing one.
     ///
     /// # Errors
     ///
-    /// When it can't be written; it may have been all the same.
+    /// If the write fails; it may still have taken effect.
     fn replace(&self, name: &str, content: &[u8]) -> Result<(), StorageError>;
 
     /// Where a large file is written before [`Self::deliver`]: in its place if that is possible,
     /// else in the directory `scratch`.
     fn draft(&self, name: &str, scratch: &Path) -> PathBuf;
 
-    /// Puts a file that was written at its [`Self::draft`] in its place.
+    /// Atomically publishes a file that was written at its [`Self::draft`].
     ///
     /// # Errors
     ///
-    /// When it can't, or was cancelled. Nothing is there then, or all of it.
+    /// If that fails or is cancelled. The file is then either absent or complete.
     fn deliver(
         &self,
         name: &str,
@@ -80,12 +80,12 @@ pub trait Storage: fmt::Debug + Send + Sync {
         cancel: &Cancel,
     ) -> Result<(), StorageError>;
 
-    /// Gives files their last names. May be done again, also when it was interrupted: who has its
-    /// name is left as it is. The old names may stay.
+    /// Renames files to their final names. It is idempotent, also after an interruption. The old
+    /// names may remain.
     ///
     /// # Errors
     ///
-    /// When one can't be named, or is under neither name.
+    /// If a file cannot be renamed, or exists under neither name.
     fn place(&self, moves: &[Move]) -> Result<(), StorageError>;
 
     /// Removes files. Those that don't exist are removed already.
@@ -103,7 +103,7 @@ pub trait Storage: fmt::Debug + Send + Sync {
     fn remove_folder(&self, folder: &str) -> Result<(), StorageError>;
 }
 
-/// What became of [`Storage::create`].
+/// The result of [`Storage::create`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Created {
     /// The file is new.
@@ -112,14 +112,14 @@ pub enum Created {
     Existed,
 }
 
-/// A file that gets another name.
+/// A file to rename.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Move {
-    /// What it is called.
+    /// Its current name.
     pub from: String,
-    /// What it will be called.
+    /// Its new name.
     pub to: String,
-    /// How large it is: what is there already under the new name must be it.
+    /// Its size, which an existing file under the new name must match.
     pub bytes: u64,
 }
 
@@ -150,7 +150,8 @@ pub fn open(location: &str) -> Result<Arc<dyn Storage>, StorageError> {
     Ok(Arc::new(Directory::new(location)))
 }
 
-/// Begins an object of about so many bytes in a folder of a store. It appears when it is finished.
+/// Starts uploading an object of about `bytes` bytes to a folder of a store. It appears once it is
+/// finished.
 ///
 /// # Errors
 ///

@@ -80,14 +80,14 @@ pub fn resolve(address: &str) -> Result<Vec<SocketAddr>, Error> {
     Ok(found)
 }
 
-/// The addresses behind `host:port`, if they may be listened on.
+/// Resolves `host:port`, and checks that listening there is allowed.
 ///
-/// [`bind`](crate::bind) asks it by itself. It is here for UDP, and for programs that refuse before they
-/// have made anything.
+/// [`bind`](crate::bind) calls it. It is public for UDP, and for programs that validate before they
+/// create anything.
 ///
 /// # Errors
 ///
-/// When it can't be resolved, or others could reach it than may.
+/// If it cannot be resolved, or is more exposed than `reach` allows.
 pub fn allowed(address: &str, reach: Reach) -> Result<Vec<SocketAddr>, Error> {
     let found = resolve(address)?;
     let is_open = |found: &SocketAddr| !found.ip().to_canonical().is_loopback();

@@ -35,35 +35,35 @@ const NEVER: Duration = Duration::from_secs(1 << 40);
 /// Why certificates can't be used.
 #[derive(Debug, Error)]
 pub enum TlsError {
-    /// A file isn't there, or not for this user.
+    /// A file is missing or unreadable.
     #[error("{} can't be read", .path.display())]
     Read {
         /// Which.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// A file holds something else.
+    /// A file lacks the expected content.
     #[error("{} holds no {what}", .path.display())]
     Nothing {
         /// Which.
         path: PathBuf,
-        /// What it should hold.
+        /// The expected content.
         what: &'static str,
     },
-    /// Certificate and key aren't a pair.
+    /// The key does not match the certificate.
     #[error("{} is the key of another certificate than {CERTIFICATE_FILE}", .path.display())]
     OtherKey {
         /// The key's file.
         path: PathBuf,
     },
-    /// The certificate isn't good now.
+    /// The certificate is not currently valid.
     #[error("{} {trouble}", .path.display())]
     Bad {
         /// The certificate's file.
         path: PathBuf,
-        /// What is the matter.
+        /// The reason.
         trouble: Box<str>,
     },
 }

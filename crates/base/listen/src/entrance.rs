@@ -32,7 +32,7 @@ pub const HTTP_REFUSAL: &str = "HTTP/1.1 426 Upgrade Required\r\nUpgrade: TLS/1.
 pub struct Entrance {
     /// The clients that may reach the listener.
     pub reach: Reach,
-    /// Encryption, if there is any.
+    /// The TLS configuration, if any.
     pub tls: Option<Tls>,
     /// The application protocol, for ALPN.
     pub speech: Speech,
@@ -48,7 +48,7 @@ impl Entrance {
     ///
     /// # Errors
     ///
-    /// When it isn't let in, or has left.
+    /// If the peer is refused or disconnects.
     #[inline]
     pub async fn greet(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<Stream> {
         let quota = self.count(peer)?;
@@ -56,7 +56,8 @@ impl Entrance {
         Ok(stream.with_quota(quota))
     }
 
-    /// As [`greet`](Self::greet), where other nodes come in, too: [`admit`](Self::admit) is for the others.
+    /// As [`greet`](Self::greet), on a port that other nodes use too. Call [`admit`](Self::admit)
+    /// for clients.
     ///
     /// # Errors
     ///

@@ -4,61 +4,61 @@ use std::io;
 
 use thiserror::Error;
 
-/// Why an address can't be listened on. [`hint`](Self::hint) says what to do.
+/// Why an address cannot be bound. [`hint`](Self::hint) suggests a remedy.
 #[derive(Debug, Error)]
 pub enum Error {
-    /// It is not written as one.
+    /// It is not of the form `host:port`.
     #[error("{address:?} is not an address")]
     NoAddress {
-        /// What was given.
+        /// The address as given.
         address: Box<str>,
     },
     /// Its host has no address.
     #[error("cannot resolve host {address}")]
     UnknownHost {
-        /// What was given.
+        /// The address as given.
         address: Box<str>,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
     /// Others than this machine could reach it.
     #[error("{address} can be reached from other machines, and nothing would be encrypted")]
     Open {
-        /// What was given.
+        /// The address as given.
         address: Box<str>,
     },
     /// The address is in use.
     #[error("port in use: another program listens on {address} already")]
     InUse {
-        /// What was given.
+        /// The address as given.
         address: Box<str>,
     },
     /// This user may not.
     #[error("no permission to listen on {address}")]
     Forbidden {
-        /// What was given.
+        /// The address as given.
         address: Box<str>,
     },
     /// It belongs to another machine.
     #[error("{address} is not an address of this machine")]
     NotHere {
-        /// What was given.
+        /// The address as given.
         address: Box<str>,
     },
     /// Anything else.
     #[error("could not listen on {address}")]
     System {
-        /// What was given.
+        /// The address as given.
         address: Box<str>,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
 }
 
 impl Error {
-    /// For what the system said about binding to an address, with TCP or UDP.
+    /// Classifies the operating system's error from binding a TCP or UDP address.
     #[must_use]
     pub fn of_bind(address: &str, source: io::Error) -> Self {
         let address = address.into();

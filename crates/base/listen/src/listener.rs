@@ -32,12 +32,12 @@ pub struct Socket {
     local: SocketAddr,
 }
 
-/// Takes the port of `host:port`; port 0 is any free one. Of a host with several addresses, the first
-/// that can be had is taken.
+/// Binds `host:port`; port 0 picks a free one. For a host with several addresses, the first that
+/// can be bound is used.
 ///
 /// # Errors
 ///
-/// When others could reach it than may, or it can't be had.
+/// If it is more exposed than `reach` allows, or cannot be bound.
 pub fn bind(address: &str, reach: Reach) -> Result<Socket, Error> {
     let mut failure = None;
     for candidate in allowed(address, reach)? {
@@ -105,7 +105,7 @@ pub struct Connection {
     pub peer: SocketAddr,
 }
 
-/// Accepts connections for as long as it lives. Also a stream of them, as servers of gRPC want it.
+/// Accepts connections until it is dropped. It is also a stream of them, for gRPC servers.
 #[derive(Debug)]
 pub struct Listener {
     inner: TcpListener,

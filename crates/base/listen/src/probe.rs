@@ -19,13 +19,13 @@ const SETTINGS: [u8; 6] = [4, 0, 0, 0, 0, 0];
 /// The protocol in which a listener answers plaintext.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Protocol {
-    /// Redis's protocol, or it says in that that it wants encryption.
+    /// RESP, or a RESP error that demands TLS.
     Redis,
     /// HTTP/1.1.
     Http,
     /// HTTP/2, as gRPC does.
     Grpc,
-    /// It says that it wants encryption, for HTTP or gRPC.
+    /// A reply that demands TLS, for HTTP or gRPC.
     Encrypted,
 }
 

@@ -16,11 +16,11 @@ use tokio::time::{Instant, Sleep, sleep_until};
 /// The quota of one client. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Allowance {
-    /// Connections at once.
+    /// Concurrent connections.
     pub connections: Option<u32>,
     /// Bytes that it may send in a second. More wait in its own buffers.
     pub bytes_per_second: Option<u64>,
-    /// Bytes of memory for requests that aren't whole yet, and for replies that it hasn't read.
+    /// Bytes of memory for incomplete requests and unread replies.
     pub memory: Option<u64>,
 }
 
@@ -130,11 +130,11 @@ impl Guests {
 }
 
 impl Held {
-    /// Notes that it takes up so much now.
+    /// Sets the reservation's size.
     ///
     /// # Errors
     ///
-    /// When that is more than before, and more than the client may, all together.
+    /// If it grows and the client's total would exceed its quota.
     pub fn set(&mut self, bytes: usize) -> Result<(), TooMuch> {
         let (before, bytes) = (self.bytes, bytes as u64);
         if bytes == before {

@@ -82,7 +82,7 @@ impl Stream {
         matches!(self.way, Way::Encrypted(_))
     }
 
-    /// The name under which the client knows this server, if it said so.
+    /// The server name that the client sent (SNI), if any.
     #[must_use]
     pub fn server_name(&self) -> Option<&str> {
         match &self.way {
@@ -94,7 +94,7 @@ impl Stream {
         }
     }
 
-    /// The socket itself, if that is all there is.
+    /// The underlying socket, if the stream has neither TLS nor a quota.
     ///
     /// # Errors
     ///

@@ -27,10 +27,10 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// Whether a listener accepts plaintext connections.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Demand {
-    /// It doesn't.
+    /// TLS is required.
     #[default]
     Always,
-    /// It does: for the time in which a cluster moves to encryption, node by node.
+    /// Plaintext is accepted too, during a rolling migration to TLS.
     WherePossible,
 }
 
@@ -49,8 +49,8 @@ pub enum Speech {
 /// A process's certificate, key and trusted CA: `tls.crt`, `tls.key` and `ca.crt` of a directory.
 /// Clones share them.
 ///
-/// The files are looked at every few seconds, and new ones taken for new connections. Those that don't fit are
-/// refused, and the log says so.
+/// The files are polled every few seconds, and new connections use the latest ones. Invalid files
+/// are refused and logged.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Shared>);
 
@@ -144,13 +144,13 @@ impl Tls {
         &self.0.dir
     }
 
-    /// Whether those are talked to who don't encrypt.
+    /// Whether plaintext peers are accepted.
     #[must_use]
     pub fn demand(&self) -> Demand {
         self.0.demand
     }
 
-    /// When the own certificate ends, in seconds since 1970, if there is one.
+    /// The expiry of this process's certificate in seconds since 1970, if it has one.
     #[must_use]
     pub fn ends_at(&self) -> Option<u64> {
         self.certificates().until
@@ -160,7 +160,7 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// When it can't be reached, or either side doesn't believe the other. The error says which.
+    /// When it can't be reached, or either side does not trust the other. The error says which.
     pub async fn connect(&self, address: &str) -> io::Result<Stream> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;

@@ -25,7 +25,7 @@ pub const REFUSED: &[u8] = b"(refused)";
 ///
 /// # Panics
 ///
-/// When the decoder breaks a promise: takes more than there is, or nothing.
+/// If the decoder consumes more than the input, or nothing.
 #[must_use]
 pub fn decode_requests(
     input: &[u8],
@@ -59,12 +59,12 @@ pub fn decode_requests(
     (requests, None)
 }
 
-/// Requests: the first byte chooses how the rest is cut into pieces. However it is cut,
-/// the requests and the error must be the same.
+/// Checks that requests and errors do not depend on how the input is chunked, which the first byte
+/// selects.
 ///
 /// # Panics
 ///
-/// When they differ: that is the finding.
+/// If they do, which the fuzzer reports.
 pub fn requests(data: &[u8]) {
     let Some((&step, input)) = data.split_first() else {
         return;
@@ -74,11 +74,11 @@ pub fn requests(data: &[u8]) {
     assert_eq!(whole, pieces, "cutting the input changed the requests");
 }
 
-/// Replies: whatever can be read prints and reads back as the same value.
+/// Checks that every decodable reply survives an encoding round trip.
 ///
 /// # Panics
 ///
-/// When it doesn't: that is the finding.
+/// If the check fails, which the fuzzer reports.
 pub fn replies(data: &[u8]) {
     let mut input = BytesMut::from(data);
     let mut decoder = ValueDecoder::new();

@@ -14,8 +14,8 @@ pub struct Limits {
     pub line_bytes_max: usize,
     /// Bytes of a whole request: bounds what a connection can make the server buffer.
     pub request_bytes_max: usize,
-    /// Bytes of a request that is larger than it may be and yet read to its end, without keeping it: so
-    /// its sender gets an answer, and can go on. More is an error.
+    /// The size up to which an oversized request is read and discarded, so that its sender gets an
+    /// error reply and can continue. A larger one is a protocol error.
     pub refused_bytes_max: usize,
 }
 

@@ -62,7 +62,7 @@ impl<'a> Encoder<'a> {
         self.out.is_empty()
     }
 
-    /// Takes back what was written behind `len`.
+    /// Discards everything written after `len`.
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(len);
     }
@@ -149,7 +149,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Nothing, where bytes were expected.
+    /// A null in place of a bulk string.
     #[inline]
     pub fn null(&mut self) {
         match self.protocol {
@@ -158,7 +158,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Nothing, where an array was expected.
+    /// A null in place of an array.
     pub fn null_array(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.raw(b"*-1\r\n"),
@@ -166,13 +166,13 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// The head of an array: so many values must follow.
+    /// An array's header; `len` values must follow.
     #[inline]
     pub fn array(&mut self, len: usize) {
         self.header(b"*", len as u64);
     }
 
-    /// The head of a map: so many pairs of values must follow.
+    /// A map's header; `pairs` pairs of values must follow.
     pub fn map(&mut self, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.array(pairs * 2),
@@ -180,7 +180,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// The head of a set: so many values must follow.
+    /// A set's header; `len` values must follow.
     pub fn set(&mut self, len: usize) {
         match self.protocol {
             Protocol::Resp2 => self.array(len),
@@ -188,7 +188,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// The head of a message that answers nothing: so many values must follow.
+    /// A push message's header; `len` values must follow.
     pub fn push(&mut self, len: usize) {
         match self.protocol {
             Protocol::Resp2 => self.array(len),

@@ -33,7 +33,7 @@ pub enum ProtocolError {
     /// Quotes of an inline request don't match.
     #[error("Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// So large that its end isn't waited for. Redis closes without a word.
+    /// The request is too large to read to its end. Redis closes the connection without a reply.
     #[error("Protocol error: request larger than the limit")]
     RequestTooLarge,
 }

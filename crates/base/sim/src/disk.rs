@@ -17,7 +17,7 @@ pub struct DiskOptions {
     /// Crashes in a thousand that lose the cache of the machine (power loss) rather than
     /// only the process.
     pub power_loss_per_mille: u64,
-    /// Whether a write cut short by power loss may be there in part.
+    /// Whether a write that a power loss interrupts may be partly persisted.
     pub torn_writes: bool,
     /// Bytes that fit.
     pub capacity_bytes: u64,
@@ -231,7 +231,7 @@ impl Disk {
         self.files.values().map(|file| file.live.len() as u64).sum()
     }
 
-    /// Begins to make durable what was written so far; says when that will be done.
+    /// Starts a sync of everything written so far; returns when it will complete.
     pub fn begin_sync(&mut self, now: Instant) -> (SyncId, Instant) {
         self.sync_count += 1;
         let id = SyncId(self.sync_count);
@@ -318,7 +318,7 @@ impl Disk {
         }
     }
 
-    /// Turns one bit round, in what the process sees and in what survives.
+    /// Flips one bit, in both the volatile and the durable image.
     pub fn flip_bit(&mut self, name: &str, offset: u64, bit: u8) {
         let file = self.file(name);
         let Some(at) = offset.checked_sub(file.start).map(to_usize) else {

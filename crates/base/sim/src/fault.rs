@@ -44,9 +44,9 @@ pub enum Fault {
     Isolate(Who),
     /// The node can receive but not send.
     Mute(Who),
-    /// The node can't hear.
+    /// The node receives no messages.
     Deafen(Who),
-    /// Two sides; the bits of the number say who is where.
+    /// A partition into two sides, which the number's bits assign.
     Split(u64),
     /// Two sides that meet in one node.
     Bridge {
@@ -67,7 +67,7 @@ pub enum Fault {
     BitFlip(Who, u64),
     /// The clock leaps forwards by `lasts`.
     ClockJump(Who),
-    /// Something of the tested system: a kind of its own and a number to draw from.
+    /// A system-specific fault: its kind, and a random number.
     System(u8, u64),
 }
 
@@ -316,8 +316,8 @@ fn draw_fault(prng: &mut Prng, kind: Kind) -> Fault {
     }
 }
 
-/// Lets a fault happen, and says how it ends. [`Fault::BitFlip`] and [`Fault::System`] are
-/// the harness's own business: nothing happens here.
+/// Injects a fault, and returns how to end it. [`Fault::BitFlip`] and [`Fault::System`] are left to
+/// the harness.
 pub fn begin<P: Process, T>(
     world: &mut World<P, T>,
     step: &PlanStep,

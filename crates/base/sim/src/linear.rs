@@ -134,7 +134,7 @@ pub enum Verdict {
         /// The calls that no order could accommodate, as text.
         story: String,
     },
-    /// The search was given up after so many states.
+    /// The search was abandoned at its limit of states.
     Undecided {
         /// The key.
         key: Bytes,

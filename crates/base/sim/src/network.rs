@@ -170,7 +170,7 @@ impl Network {
         self.options = options;
     }
 
-    /// Puts two nodes apart: each way takes so much longer than what is drawn.
+    /// Adds a fixed one-way delay between two nodes.
     pub fn set_distance(&mut self, one: NodeId, other: NodeId, one_way: Duration) {
         self.distances.insert((one, other), one_way);
         self.distances.insert((other, one), one_way);
@@ -226,7 +226,7 @@ impl Network {
         self.cut.insert((other, one));
     }
 
-    /// Cuts a node off from all the others.
+    /// Partitions a node from all others.
     pub fn isolate(&mut self, node: NodeId, all: &[NodeId]) {
         for &other in all.iter().filter(|&&other| other != node) {
             self.cut(node, other);

@@ -94,8 +94,7 @@ impl<M> Context<'_, M> {
         self.outbox.push((to, message));
     }
 
-    /// The world's time: what a clock that is never wrong shows. For what stands for the
-    /// system's clock synchronisation, and for nothing else.
+    /// The simulation's true time. Use it only to model clock synchronisation.
     #[must_use]
     pub const fn reference(&self) -> Instant {
         self.world_now

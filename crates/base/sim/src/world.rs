@@ -44,7 +44,7 @@ pub enum Step<T> {
     Stopped(NodeId, String),
     /// A task of the harness fell due.
     Task(T),
-    /// Something was lost or came to nothing.
+    /// The event was lost or had no effect.
     Nothing,
 }
 

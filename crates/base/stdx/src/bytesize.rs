@@ -51,7 +51,7 @@ impl ByteSize {
         self.0
     }
 
-    /// The number of bytes as a length in memory; the largest there is if it is more.
+    /// The number of bytes as a `usize`, saturating.
     #[must_use]
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)

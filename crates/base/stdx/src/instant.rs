@@ -31,7 +31,7 @@ impl Instant {
         self.nanos
     }
 
-    /// The moment `span` later; the end of time if that is past it.
+    /// The moment `span` later, saturating.
     #[must_use]
     pub fn after(self, span: Duration) -> Self {
         let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);

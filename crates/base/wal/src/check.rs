@@ -16,7 +16,7 @@ use crate::text::PayloadText;
 /// A summary of an intact log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Checked {
-    /// Whose it is.
+    /// The log's owner.
     pub identity: Identity,
     /// Its format: `binary` or `text`.
     pub format: Box<str>,

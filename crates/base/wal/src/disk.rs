@@ -23,49 +23,49 @@ pub trait Disk: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn list(&self, dir: &str) -> io::Result<Vec<String>>;
 
     /// Makes a directory unless it is there.
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn create_dir(&self, dir: &str) -> io::Result<()>;
 
     /// Makes an empty file; if there is one, it is emptied.
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Opens a file for reading and writing.
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Gives a file another name, replacing what has it. Durable only after [`Disk::sync_dir`].
+    /// Renames a file, replacing any existing one. Durable only after [`Disk::sync_dir`].
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file. Durable only after [`Disk::sync_dir`].
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Makes creations, renames and removals in a directory durable.
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
 
     /// The full path of a name, for messages.
@@ -80,45 +80,45 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn size(&self) -> io::Result<u64>;
 
     /// Reads up to `buf.len()` bytes; 0 only at the end of the file.
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Writes all of `buf`.
     ///
     /// # Errors
     ///
-    /// What the operating system says; some bytes may then be written and some not.
+    /// The operating system's error; some bytes may then be written and some not.
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Reserves blocks through `bytes` and makes the file at least so long.
+    /// Reserves blocks through `bytes` and makes the file at least that long.
     ///
     /// # Errors
     ///
-    /// What the operating system says; [`io::ErrorKind::StorageFull`] if there is no room.
+    /// The operating system's error; [`io::ErrorKind::StorageFull`] if there is no room.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
 
     /// Drops the file from the page cache. After a failed sync, rewriting the same range is useless
     /// without this: ext4 still treats the allocated blocks as written, and reads them as zeros.
     ///
-    /// What was never synced may be gone then: the caller writes again what it counts on.
+    /// Unsynced data may be lost: the caller must rewrite what it needs.
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     fn forget_cache(&self) -> io::Result<()>;
 
     /// Makes everything written so far durable (`fdatasync`).
     ///
     /// # Errors
     ///
-    /// What the operating system says. It must not be tried again.
+    /// The operating system's error. The call must not be retried.
     fn sync_data(&self) -> io::Result<()>;
 }
 

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::options::Identity;
 
-/// Data that was durable is not what was written.
+/// Durable data is corrupt.
 ///
 /// The log never repairs this by itself: dropping the damaged part could forget a vote or an
 /// acknowledged write, which breaks the promises of the whole cluster.
@@ -54,9 +54,9 @@ pub enum OpenError {
     OtherIdentity {
         /// The log's directory.
         dir: PathBuf,
-        /// Who opens it.
+        /// The identity of the opening node.
         expected: Identity,
-        /// Whose it is.
+        /// The log's owner.
         found: Identity,
     },
     /// It is kept in the other format.
@@ -105,20 +105,20 @@ pub enum OpenError {
     DiskFull {
         /// The log's directory.
         dir: PathBuf,
-        /// What was missing.
+        /// The space that was needed.
         wanted: ByteSize,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// The operating system refused something.
+    /// An I/O error.
     #[error("could not {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
         /// On which file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -158,13 +158,13 @@ pub enum WalError {
     DiskFull {
         /// The log's directory.
         dir: PathBuf,
-        /// What was missing.
+        /// The space that was needed.
         wanted: ByteSize,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// The entries don't follow on the log or on each other. Nothing was written.
+    /// The entries' indexes are not contiguous with the log or each other. Nothing was written.
     #[error("entry {found} of {group} does not continue the log: expected {expected}")]
     Gap {
         /// The group.
@@ -219,7 +219,7 @@ pub enum ReadError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },

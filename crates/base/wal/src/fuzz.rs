@@ -20,7 +20,7 @@ use crate::options::{Format, Identity, Options};
 ///
 /// # Panics
 ///
-/// When any of that isn't so.
+/// If a check fails.
 pub fn fuzz_recover(bytes: &[u8]) {
     if let Some((&what, content)) = bytes.split_first() {
         recover(what, content);

@@ -17,10 +17,10 @@ pub const ZERO_AHEAD_FACTOR: u32 = 16;
 pub const ZERO_AHEAD_BYTES_MIN: u32 = 64 << 10;
 /// The most. Writes that would need more get none: their zeros cost more time than they save.
 pub const ZERO_AHEAD_BYTES_MAX: u32 = 2 << 20;
-/// Live entries of lagging groups are moved out of the oldest segment if they are no more than one
-/// part in so many of a segment.
+/// Live entries of lagging groups are moved out of the oldest segment if they fill at most this
+/// fraction of a segment.
 pub const CARRY_FRACTION: u64 = 8;
-/// They are moved only when there are at least so many segments.
+/// They are moved only when there are at least this many segments.
 pub const CARRY_SEGMENTS_MIN: usize = 4;
 
 const _: () = assert!(

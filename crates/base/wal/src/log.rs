@@ -39,7 +39,7 @@ pub struct Base {
     pub index: LogIndex,
     /// The term of the entry that stood there.
     pub term: Term,
-    /// Whatever the owner wants to have back with it (the membership at that position).
+    /// The owner's opaque data: the membership at that position.
     pub data: Bytes,
 }
 
@@ -107,8 +107,7 @@ pub trait Log: Send + fmt::Debug {
     /// anything is written: the log is as it was. Any failing write poisons the log.
     fn append(&mut self, batch: &[Append<'_>]) -> Result<(), WalError>;
 
-    /// Makes everything appended so far durable, then gives back the space of what is no longer
-    /// needed.
+    /// Makes everything appended so far durable, then reclaims the space of compacted entries.
     ///
     /// # Errors
     ///
@@ -126,9 +125,8 @@ pub trait Log: Send + fmt::Debug {
         self.sync()
     }
 
-    /// Gives back a part of the space of what is no longer needed: one file, which takes some
-    /// milliseconds. False if there is nothing more, or nothing before the next sync. For those
-    /// whose entries can't wait until all of it is done.
+    /// Reclaims one obsolete file, which takes some milliseconds. Returns false if there is none,
+    /// or none before the next sync. For callers whose appends cannot wait until all are reclaimed.
     ///
     /// # Errors
     ///
@@ -137,17 +135,18 @@ pub trait Log: Send + fmt::Debug {
         Ok(false)
     }
 
-    /// Says that a group's entries through `base.index` are not needed any more. They are gone for
-    /// readers at once; their space is free after the next [`Log::sync`]. A base that is not past
-    /// the present one changes nothing.
+    /// Compacts a group's log through `base.index`. Readers lose the entries immediately; their
+    /// space is freed after the next [`Log::sync`]. A base that is not past the current one changes
+    /// nothing.
     ///
     /// # Errors
     ///
     /// As for [`Log::append`]. A full disk does not stop it, because a segment is kept in reserve.
     fn compact(&mut self, group: GroupId, base: Base) -> Result<(), WalError>;
 
-    /// Forgets a group altogether, its vote, too: this node has left it, and another group may begin with its number. Durable
-    /// after the next [`Log::sync`]; a crash before that may leave a part of it, which is to be forgotten again.
+    /// Removes a group, including its vote: this node has left it, and its number may be reused.
+    /// Durable after the next [`Log::sync`]; after an earlier crash, part of it may remain and must
+    /// be removed again.
     ///
     /// # Errors
     ///
@@ -168,7 +167,7 @@ pub trait Log: Send + fmt::Debug {
     /// A reader for other threads.
     fn reader(&self) -> Arc<dyn LogReader>;
 
-    /// What the log takes on the disk.
+    /// The log's disk usage.
     fn usage(&self) -> Usage;
 }
 
@@ -236,7 +235,7 @@ pub struct Opened {
     pub log: Box<dyn Log>,
     /// Every group that has anything in it.
     pub groups: BTreeMap<GroupId, Recovered>,
-    /// Whose log it is.
+    /// The log's owner.
     pub identity: Identity,
     /// Bytes after the last complete record that were dropped: a batch that a crash interrupted
     /// before it was durable.

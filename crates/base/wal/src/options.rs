@@ -7,7 +7,7 @@ use stdx::{ByteSize, NodeId};
 
 use crate::text::{EscapedText, PayloadText};
 
-/// Whose log this is. It is written into the directory once and compared at every start, so that a
+/// The log's owner. It is written into the directory once and compared at every start, so that a
 /// node can't come up with the data of another one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Identity {

@@ -56,7 +56,7 @@ fn write_beside(path: &Path, content: &[u8]) -> io::Result<PathBuf> {
     Ok(temporary)
 }
 
-/// Makes a directory and those above it, each with a name that lasts.
+/// Durably creates a directory and its parents.
 ///
 /// # Errors
 ///

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-/// The place of an output can't be used.
+/// An error of the output storage.
 #[derive(Debug, Error)]
 pub enum StorageError {
     /// A file of a directory can't be used.
@@ -13,18 +13,18 @@ pub enum StorageError {
     Disk {
         /// Which file.
         path: PathBuf,
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
         /// Why.
         #[source]
         source: io::Error,
     },
-    /// The store doesn't let this process in.
+    /// The store denied access.
     #[error("access to {location} was refused ({reason})")]
     Refused {
         /// Which output.
         location: String,
-        /// What the store said.
+        /// The store's message.
         reason: String,
     },
     /// There is no such bucket.
@@ -32,26 +32,26 @@ pub enum StorageError {
     NoBucket {
         /// Which output.
         location: String,
-        /// What the store said.
+        /// The store's message.
         reason: String,
     },
-    /// The store didn't answer, or couldn't do it, after several tries. It may later.
+    /// The store was unreachable or failed, after several attempts. A retry may succeed.
     #[error("{location} can't be reached now ({reason})")]
     Away {
         /// Which output.
         location: String,
-        /// What happened last.
+        /// The last error.
         reason: String,
     },
-    /// The store said no for another reason.
+    /// The store refused the request for another reason.
     #[error("{location}: {reason}")]
     Failed {
         /// Which output.
         location: String,
-        /// What the store said.
+        /// The store's message.
         reason: String,
     },
-    /// A file that was to get its name is gone.
+    /// A file that was to be renamed is missing.
     #[error("{name} is missing from {location}, or has another size than the job gave it")]
     Missing {
         /// Which output.
@@ -64,7 +64,7 @@ pub enum StorageError {
     Unsupported {
         /// Which output.
         location: String,
-        /// What can't be done, and what could be instead.
+        /// The unsupported operation, and an alternative.
         reason: String,
     },
     /// [`crate::progress::Cancel::cancel`] was called.
@@ -87,7 +87,7 @@ impl StorageError {
         matches!(self, Self::Away { .. })
     }
 
-    /// What can be done, where that is known.
+    /// A suggested remedy, if any.
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
         let (Self::Refused { location, .. }

@@ -34,14 +34,13 @@ pub enum CrashPlan {
     },
 }
 
-/// A disk in memory: what programs see (live) and what a crash would leave (durable) are kept
-/// apart.
+/// An in-memory disk with separate live and durable images.
 ///
-/// A sync that fails does what Linux does: the file's pages count as written, programs go on seeing
-/// them, and nothing ever brings them to the disk unless they are written again.
+/// A failed sync behaves as on Linux: the file's pages are marked clean and stay readable, but
+/// never reach the disk unless they are rewritten.
 ///
-/// Clones are the same disk. Built for tests and simulations; a failure of an inner assertion is a
-/// bug of the test.
+/// Clones share the disk. It is for tests and simulations; a failed inner assertion is a bug in the
+/// test.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<State>>,
@@ -116,7 +115,7 @@ impl MemoryDisk {
         self.lock().fail_at = Some((operation, kind));
     }
 
-    /// Files can take so many bytes together; `None` for no limit.
+    /// Limits the total size of all files; `None` for no limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.lock().capacity_bytes = bytes;
     }
