@@ -144,7 +144,7 @@ impl Connection {
         });
         let result = if is_denied {
             Err(CommandError::fixed(
-                "EXECABORT Transaction discarded because rights were taken away since it was queued.",
+                "EXECABORT Transaction discarded because permissions were revoked since it was queued.",
             ))
         } else if queue.refused {
             Err(CommandError::fixed(
