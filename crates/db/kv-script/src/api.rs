@@ -76,8 +76,11 @@ pub(crate) fn register(module: &Module<'_>, session: &Rc<Session>) -> Result<()>
     for (name, raises) in [("call", true), ("pcall", false)] {
         let session = Rc::clone(session);
         module.add(name, move |args| match call(&session, args)? {
-            resp::Value::Error(text) if raises => Err(raise(error_text(&text))),
-            reply => to_lua(args.lua, &reply, session.protocol.get()),
+            (resp::Value::Error(text), _) if raises => Err(raise(error_text(&text))),
+            (reply, bytes) => {
+                let build = || to_lua(args.lua, &reply, session.protocol.get());
+                args.budget.decode(args.lua, bytes, build)
+            }
         })?;
     }
     let shared = Rc::clone(session);
@@ -159,25 +162,28 @@ pub(crate) fn register_random(module: &Module<'_>, session: &Rc<Session>) -> Res
     })
 }
 
-fn call(session: &Session, args: &Args<'_>) -> Result<resp::Value> {
+/// Returns the reply, and the length of its encoding.
+fn call(session: &Session, args: &Args<'_>) -> Result<(resp::Value, usize)> {
     args.budget.check()?;
     let (buffer, mut reply) = session.buffers.take();
     let mut request = match request(args, buffer)? {
         Ok(request) => request,
-        Err(text) => return Ok(resp::Value::Error(text.into())),
+        Err(text) => return Ok((resp::Value::Error(text.into()), text.len())),
     };
     let mut out = Encoder::new(&mut reply, session.protocol.get());
     let called = session.host.borrow_mut().call(&request, &mut out);
     called.map_err(|reason| args.budget.abort(reason))?;
     args.budget.hold(reply.len())?;
-    let is_reused = request.len().max(reply.len()) <= REUSED_BYTES_MAX;
+    let bytes = reply.len();
+    let is_reused = request.len().max(bytes) <= REUSED_BYTES_MAX;
     let value = ValueDecoder::new().decode(&mut reply).ok().flatten();
     if is_reused {
         request.clear();
         reply.clear();
         session.buffers.set((request, reply));
     }
-    value.ok_or_else(|| raise("ERR the command's reply is too large for a script"))
+    let value = value.ok_or_else(|| raise("ERR the command's reply is too large for a script"))?;
+    Ok((value, bytes))
 }
 
 /// Encodes the arguments into an empty buffer, or gives the text of the error reply.

@@ -1,12 +1,19 @@
 //! The limits of one run, and the record of having exceeded one.
 
 use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use mlua::Lua;
+
 /// Steps of a library function between two readings of the clock.
 const STEPS_PER_CHECK: usize = 1 << 14;
+
+/// The longest input of [`Budget::decode`] that is converted without the allocator's limit. A byte
+/// yields at most a table and a slot, so that takes a few hundred KiB.
+const UNMETERED_BYTES_MAX: usize = 4 << 10;
 
 /// The deepest nesting of tables in a reply, in JSON and in `MessagePack`.
 pub(crate) const DEPTH_MAX: usize = 1_000;
@@ -112,6 +119,30 @@ impl Budget {
         }
         self.steps.set(0);
         self.check()
+    }
+
+    /// Calls `build`, which turns `input_bytes` into Lua values and runs no script code.
+    ///
+    /// Under a memory limit, `mlua` makes a protected call for each string, table and element, and
+    /// in Lua 5.1 that allocates two closures. So for a short input, the limit is checked afterwards.
+    pub(crate) fn decode<T>(
+        &self,
+        lua: &Lua,
+        input_bytes: usize,
+        build: impl FnOnce() -> mlua::Result<T>,
+    ) -> mlua::Result<T> {
+        if input_bytes > UNMETERED_BYTES_MAX {
+            return build();
+        }
+        let limit = lua.set_memory_limit(0)?;
+        // A script can catch a panic, and must not go on without a limit.
+        let built = catch_unwind(AssertUnwindSafe(build));
+        lua.set_memory_limit(limit)?;
+        let built = built.unwrap_or_else(|panic| resume_unwind(panic));
+        if lua.used_memory() > self.limits.memory_bytes {
+            return Err(self.abort(Abort::Memory));
+        }
+        built
     }
 
     /// Checks the size of a buffer outside the Lua heap, as one step.

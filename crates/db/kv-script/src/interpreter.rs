@@ -309,10 +309,13 @@ impl State {
 
     fn list(&self, items: &[&[u8]]) -> mlua::Result<Table> {
         let lua = &self.sandbox.lua;
-        let table = lua.create_table_with_capacity(items.len(), 0)?;
-        for (nth, item) in items.iter().enumerate() {
-            table.raw_seti(nth + 1, lua.create_string(item)?)?;
-        }
-        Ok(table)
+        let bytes = items.iter().map(|item| item.len() + 1).sum();
+        self.sandbox.budget.decode(lua, bytes, || {
+            let table = lua.create_table_with_capacity(items.len(), 0)?;
+            for (nth, item) in items.iter().enumerate() {
+                table.raw_seti(nth + 1, lua.create_string(item)?)?;
+            }
+            Ok(table)
+        })
     }
 }

@@ -134,7 +134,8 @@ fn unpack(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
         if values.len() == RESULTS_MAX {
             return Err(Error::runtime("stack overflow (too many results)"));
         }
-        values.push_back(unpacker.value(0)?);
+        let bytes = unpacker.rest.len();
+        values.push_back(args.budget.decode(args.lua, bytes, || unpacker.value(0))?);
     }
     if !wants_all {
         values.push_front(match unpacker.rest.len() {

@@ -18,8 +18,10 @@ pub(super) fn decode(args: &Args<'_>, text: &[u8], settings: Settings) -> Result
         at: 0,
         start: 0,
     };
-    let first = parser.next()?;
-    let value = parser.value(first, 0)?;
+    let value = args.budget.decode(args.lua, text.len(), || {
+        let first = parser.next()?;
+        parser.value(first, 0)
+    })?;
     match parser.next()? {
         Token::End => Ok(value),
         other => Err(parser.expected("the end", &other)),

@@ -57,6 +57,12 @@ fn nothing_exceeds_the_memory_limit() {
             "local t = {string.rep('x', 1e5)} for i = 1, 60 do t = {t, t} end return t",
             "local t = {string.rep('x', 1e5)} for i = 1, 14 do t = {t, t} end cmsgpack.pack(t)",
             "return pcall(cjson.decode, '[' .. string.rep('[],', 1e5) .. '1]')",
+            // Short inputs are decoded without the allocator's limit.
+            "local s, t = '[' .. string.rep('[],', 999) .. '1]' \
+             while true do t = {t, select(2, pcall(cjson.decode, s))} end",
+            "local s, t = '\\220\\3\\0' .. string.rep('\\144', 768) \
+             while true do t = {t, select(2, pcall(cmsgpack.unpack, s))} end",
+            "pcall(cjson.decode, '[') pcall(string.rep, 'x', 2^22) return 1",
         ] {
             let outcome = eval(&mut interpreter, source);
             assert_eq!(outcome, Err(Abort::Memory), "{source}");
