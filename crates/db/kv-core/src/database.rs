@@ -11,6 +11,7 @@
 
 use smallvec::SmallVec;
 
+pub(crate) use crate::slot::MAGIC;
 use crate::slot::{hash_slot, tag_of};
 
 /// The number of databases.
@@ -21,10 +22,6 @@ pub type Counts = [u64; DATABASES as usize];
 
 /// A qualified key.
 pub type Qualified = SmallVec<[u8; 48]>;
-
-/// The beginning of qualified keys and, followed by 0, of the hidden records of collections. It is
-/// random so that no key of an older release has it, and has no byte that is special in a pattern.
-pub(crate) const MAGIC: &[u8; 9] = b"\0\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4";
 
 /// The prefix of all keys of a database; empty for database 0.
 #[must_use]

@@ -4,6 +4,10 @@
 //! the key, or of the part between the first `{` and the next `}` if that part is not empty (a
 //! *hash tag*), modulo 16,384.
 
+/// The beginning of qualified keys and, followed by 0, of the hidden records of collections. It is
+/// random so that no key of an older release has it, and has no byte that is special in a pattern.
+pub(crate) const MAGIC: &[u8; 9] = b"\0\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4";
+
 /// The number of hash slots.
 pub const SLOT_COUNT: u16 = 16_384;
 
@@ -86,6 +90,13 @@ pub fn crc16(bytes: &[u8]) -> u16 {
 /// The part of a key that decides its slot: the first non-empty `{..}`, else all of it.
 #[must_use]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
+    // The keys of pages and of other databases have their tag at a fixed offset.
+    if let Some([0..=b'z', b'{', high, low, b'}', ..]) = key.strip_prefix(MAGIC)
+        && *high != b'}'
+        && *low != b'}'
+    {
+        return &key[MAGIC.len() + 2..][..2];
+    }
     let Some(open) = key.iter().position(|&byte| byte == b'{') else {
         return key;
     };
@@ -175,6 +186,19 @@ mod tests {
             ("123456789", 12_739),
         ] {
             assert_eq!(hash_slot(key.as_bytes()), slot, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_tag_behind_the_magic_follows_the_same_rule() {
+        for nth in 0..1_024_usize {
+            let rest = [0, 2, 4, 6, 8].map(|shift| b"\0a{}"[nth >> shift & 3]);
+            let (magic, plain) = (
+                [&MAGIC[..], &rest].concat(),
+                [b"123456789", &rest[..]].concat(),
+            );
+            let expected = Some(hash_tag(&plain)).filter(|tag| *tag != plain);
+            assert_eq!(hash_tag(&magic), expected.unwrap_or(&magic), "{rest:?}");
         }
     }
 
