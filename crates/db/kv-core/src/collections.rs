@@ -14,6 +14,7 @@ mod call;
 mod failure;
 mod head;
 mod keyspace;
+mod lookahead;
 mod node;
 mod op;
 mod output;

@@ -177,6 +177,10 @@ impl<T: Table> Records for Execution<'_, T> {
         Ok(record.map(|record| (record.meta, Cow::Borrowed(record.value))))
     }
 
+    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
+        self.table.peek_all(keys, visit);
+    }
+
     fn id_salt(&self, key: &[u8]) -> u64 {
         self.next_version(self.table.key(key), None) ^ self.table.id_salt()
     }

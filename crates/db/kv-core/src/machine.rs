@@ -431,21 +431,25 @@ impl StateMachine {
         &mut self,
         table: &mut T,
         commands: &[Command<'_>],
-        replies: Option<&mut Vec<Reply>>,
+        mut replies: Option<&mut Vec<Reply>>,
     ) -> Result<usize, T::Error> {
         let run = &commands[..run_length(commands)];
         // Writes to one key are all refused, or none is.
         if run.len() < 2 || self.is_restoring() || self.execute_sharded(table, &run[0])?.is_some() {
             return Ok(0);
         }
-        Execution {
+        let mut execution = Execution {
             table,
             time: self.time,
             versions: &mut self.versions,
             locks: &mut self.locks,
             wanted: replies.is_some(),
+        };
+        let mut count = 0;
+        while count < run.len() {
+            count += execution.apply_run(&run[count..], replies.as_deref_mut())?;
         }
-        .apply_run(run, replies)
+        Ok(count)
     }
 }
 

@@ -57,6 +57,16 @@ impl Table for MapTable {
             .map(|(meta, value)| Record { meta: *meta, value }))
     }
 
+    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
+        for key in keys {
+            visit(
+                self.0
+                    .get(*key)
+                    .map(|(meta, value)| Record { meta: *meta, value }),
+            );
+        }
+    }
+
     fn slot(key: &[u8]) -> u16 {
         hash_slot(key)
     }

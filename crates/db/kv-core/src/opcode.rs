@@ -152,6 +152,9 @@ pub trait Records {
         self.get(key)
     }
 
+    /// See [`crate::Table::peek_all`].
+    fn peek_all(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(Option<crate::Record<'_>>)) {}
+
     /// A number that differs each time that an absent key is created. Only writes need it.
     fn id_salt(&self, _key: &[u8]) -> u64 {
         0

@@ -13,8 +13,8 @@ pub(super) type Id = [u8; 18];
 /// Up to this many pages are searched linearly: the paths of two maps.
 const UNINDEXED_MAX: usize = 8;
 
-/// The room that a buffer gets beyond that. A long run on a large collection needs about as much.
-const INDEXED_MIN: usize = 224;
+/// The room that a buffer gets beyond that. A run on a large sorted set needs about as much.
+const INDEXED_MIN: usize = 112;
 
 /// A buffered page.
 pub(super) struct Frame {
@@ -140,6 +140,14 @@ impl Buffer {
     #[inline]
     pub(super) fn frame(&mut self, at: usize) -> &mut Frame {
         &mut self.frames[at]
+    }
+
+    /// The node of a frame, which the caller is going to change.
+    #[inline]
+    pub(super) fn write(&mut self, at: usize) -> Option<&mut Node> {
+        let frame = &mut self.frames[at];
+        frame.is_dirty = true;
+        frame.node.as_mut()
     }
 
     pub(super) fn dirty(&self) -> impl Iterator<Item = &Frame> {

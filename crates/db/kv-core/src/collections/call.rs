@@ -5,7 +5,7 @@ mod data;
 use bytes::BytesMut;
 
 pub use self::data::Call;
-use self::data::KeyList;
+use self::data::{Arguments, SHORT_MAX};
 use super::failure::{Done, Failure};
 use super::keyspace::{Keyspace, Writes};
 use super::op::{Args, KeySpec, Op};
@@ -15,7 +15,7 @@ use crate::execution::Execution;
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use crate::opcode::{CALL, Description, Effect, Found, KeyAccess, Keys, Records};
 use crate::reply::Reply;
-use crate::table::Table;
+use crate::table::{Record, Table};
 use crate::time::ClusterTime;
 use crate::wire::{DecodeError, put_number, put_string, take_count, take_number, take_string};
 
@@ -27,33 +27,39 @@ impl<'a> Call<'a> {
         Self::of(op, name.chain(arguments).collect(), seed)
     }
 
-    #[inline]
     fn of(op: &'static Op, args: Vec<&'a [u8]>, seed: u64) -> Self {
-        let keys = match (op.keys, &args[..]) {
-            (KeySpec::Range(1, 1), [_, key, ..])
-                if key.len() <= KEY_BYTES_MAX && op.accepts(args.len()) =>
-            {
-                KeyList::One(key)
-            }
-            _ => Self::keys_in(op, &args),
+        let arguments = if !Self::has_one_key(op, &args) {
+            let keys = Self::keys_in(op, &args);
+            Arguments::General(args, keys)
+        } else if args.len() <= SHORT_MAX {
+            let short = core::array::from_fn(|at| args.get(at).copied().unwrap_or_default());
+            Arguments::Short(args.len().to_le_bytes()[0], short)
+        } else {
+            Arguments::Long(args)
         };
         Self {
             op,
             seed,
-            args,
-            keys,
+            arguments,
         }
     }
 
-    fn keys_in(op: &Op, args: &Args<'a>) -> KeyList<'a> {
-        let mut keys = KeyList::Many(Vec::new());
+    /// Returns true if the argument behind the name is the only key.
+    #[inline]
+    const fn has_one_key(op: &Op, args: &Args<'_>) -> bool {
+        matches!((op.keys, args), (KeySpec::Range(1, 1), [_, key, ..]) if key.len() <= KEY_BYTES_MAX)
+            && op.accepts(args.len())
+    }
+
+    fn keys_in(op: &Op, args: &Args<'a>) -> Vec<&'a [u8]> {
+        let mut keys = Vec::new();
         op.key_positions(args, |at| {
             if args[at].len() <= KEY_BYTES_MAX {
                 keys.push(args[at]);
             }
         });
         // A cross-shard read runs where its keys are, so one with invalid arguments needs a key too.
-        if keys.as_slice().is_empty() && op.effect == Effect::Reads {
+        if keys.is_empty() && op.effect == Effect::Reads {
             keys.push(b"");
         }
         keys
@@ -66,21 +72,23 @@ impl<'a> Call<'a> {
     }
 
     /// The arguments, beginning with the command's name.
+    #[inline]
     #[must_use]
     pub fn args(&self) -> &Args<'a> {
-        &self.args
+        self.arguments.all()
     }
 
     /// The keys that it names.
+    #[inline]
     #[must_use]
-    pub fn keys(&self) -> &[&'a [u8]] {
-        self.keys.as_slice()
+    pub const fn keys(&self) -> &[&'a [u8]] {
+        self.arguments.keys()
     }
 
     /// Returns true if it may read keys that it does not name.
     #[must_use]
     pub fn reads_unnamed_keys(&self) -> bool {
-        self.op.accepts(self.args.len()) && (self.op.reads_unnamed_keys)(&self.args)
+        self.op.accepts(self.args().len()) && (self.op.reads_unnamed_keys)(self.args())
     }
 
     pub(crate) const fn describe(&self) -> Description<'_, 'a> {
@@ -90,13 +98,13 @@ impl<'a> Call<'a> {
             Effect::Frees => (Description::frees(name, name), KeyAccess::ReadWrite),
             Effect::Writes => (Description::writes(name, name), KeyAccess::ReadWrite),
         };
-        let keys = Keys::List(self.keys.as_slice());
+        let keys = Keys::List(self.arguments.keys());
         description.keys(keys).needs(name, access)
     }
 
     /// Appends the opcode, the command's number, the seed, and the counted arguments.
     pub(crate) fn encode(&self, buf: &mut BytesMut) {
-        Self::encode_parts(buf, self.op, self.args[1..].iter().copied(), self.seed);
+        Self::encode_parts(buf, self.op, self.args()[1..].iter().copied(), self.seed);
     }
 
     /// Encodes what [`Self::new`] would make of these parts.
@@ -130,6 +138,21 @@ impl<'a> Call<'a> {
         let op = Op::numbered(value).ok_or(DecodeError::Unknown { what, value })?;
         let seed = take_number(input, "a seed")?;
         let count = take_count(input, "arguments")?;
+        if count < SHORT_MAX {
+            let mut args = [op.name.as_bytes(), &[], &[], &[]];
+            for arg in &mut args[1..=count] {
+                *arg = take_string(input, "an argument", BATCH_BYTES_MAX)?;
+            }
+            if !Self::has_one_key(op, &args[..=count]) {
+                return Ok(Self::of(op, args[..=count].to_vec(), seed));
+            }
+            let arguments = Arguments::Short(count.to_le_bytes()[0] + 1, args);
+            return Ok(Self {
+                op,
+                seed,
+                arguments,
+            });
+        }
         let mut args = Vec::with_capacity(count + 1);
         args.push(op.name.as_bytes());
         for _ in 0..count {
@@ -157,8 +180,8 @@ impl<'a> Call<'a> {
 
     /// The arguments as the client sent them, since replies and errors may quote keys.
     fn bare_args(&self, database: u8) -> Vec<&'a [u8]> {
-        let mut args = self.args.clone();
-        self.op.key_positions(&self.args, |at| {
+        let mut args = self.args().to_vec();
+        self.op.key_positions(self.args(), |at| {
             let (found, bare) = split(args[at]);
             if found == database {
                 args[at] = bare;
@@ -169,14 +192,14 @@ impl<'a> Call<'a> {
 
     /// Runs the command. If it fails, the keyspace must be discarded.
     pub(super) fn run(&self, keyspace: &mut Keyspace<'_>, out: &mut Output) -> Done {
-        if !self.op.accepts(self.args.len()) {
+        if !self.op.accepts(self.args().len()) {
             return Err(Failure::wrong_arity(self.op.name));
         }
         let first = self.keys().first().filter(|_| !self.op.spans_databases);
         let database = first.map_or(0, |key| split(key).0);
         keyspace.begin(database, self.seed);
         if database == 0 {
-            (self.op.run)(keyspace, &self.args, out)?;
+            (self.op.run)(keyspace, self.args(), out)?;
         } else {
             (self.op.run)(keyspace, &self.bare_args(database), out)?;
         }
@@ -252,6 +275,10 @@ impl<R: Records + ?Sized> Records for Erased<'_, R> {
             self.error = Some(error);
             Failure::Storage
         })
+    }
+
+    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
+        self.records.peek_all(keys, visit);
     }
 
     fn id_salt(&self, key: &[u8]) -> u64 {

@@ -7,6 +7,7 @@
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::lookahead::Lookahead;
 use super::{Args, Direction, Done, Failure, Keyspace, Map, Output, integer, is};
 use crate::glob::glob_match;
 
@@ -26,7 +27,22 @@ const MATCH_STEPS_MAX: usize = 1 << 30;
 
 /// The key of a name in a map in hash order.
 pub(super) fn hashed(name: &[u8]) -> SmallVec<[u8; 64]> {
-    prefixed(&xxh3_64(name).to_be_bytes()[..HASH_BYTES], name)
+    prefixed(&hash_of(name), name)
+}
+
+/// Expects the keys of some names in a map in hash order.
+pub(super) fn expect_names<'n>(
+    lookahead: &mut Lookahead,
+    map: Map,
+    mut names: impl Iterator<Item = &'n [u8]>,
+) -> bool {
+    names.all(|name| lookahead.expect(map, &hash_of(name), name))
+}
+
+#[inline]
+fn hash_of(name: &[u8]) -> [u8; HASH_BYTES] {
+    let [a, b, c, d, ..] = xxh3_64(name).to_be_bytes();
+    [a, b, c, d]
 }
 
 /// Concatenates two strings. `SmallVec::extend_from_slice` takes several times as long.

@@ -6,12 +6,26 @@
 
 use core::ops::Range;
 
-use super::cursor::{Page, Scan, hashed, name_of};
-use super::{Collection, Direction, Done, Failure, Keyspace, Map};
+use super::cursor::{Page, Scan, expect_names, hashed, name_of};
+use super::lookahead::Lookahead;
+use super::{Args, Collection, Direction, Done, Failure, Keyspace, Map};
 use crate::limits::{COMPACT_ELEMENT_BYTES_MAX, COMPACT_ELEMENTS_MAX};
 
 /// The header of a dictionary in hash order.
 const HASHED: &[u8] = &[1];
+
+/// Expects every `STEP`th argument behind the key as a name.
+pub(super) fn expect_every<const STEP: usize>(
+    _: &mut Keyspace<'_>,
+    collection: Collection,
+    calls: &[&Args<'_>],
+    lookahead: &mut Lookahead,
+) {
+    let names = calls
+        .iter()
+        .flat_map(|args| args.iter().skip(2).step_by(STEP));
+    expect_names(lookahead, Dictionary(collection).map(), names.copied());
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Dictionary(pub(super) Collection);

@@ -1,6 +1,7 @@
 //! The commands on hashes, except those for [field expiry](super::hash_expiry).
 
 use super::cursor::{Page, Scan, parse_cursor};
+use super::dictionary::expect_every;
 use super::hash::Hash;
 use super::sample::Sample;
 use super::{Args, Done, Failure, Group, Keyspace, Op, Output, integer};
@@ -9,12 +10,12 @@ use crate::number::{format_i64, parse_i64};
 use crate::reply::ReplyError;
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(100, "hset", -4, hset),
+    Op::write(100, "hset", -4, hset).expects(expect_every::<2>),
     Op::read(101, "hget", 3, hget),
-    Op::free(102, "hdel", -3, hdel),
-    Op::write(103, "hmset", -4, hmset),
-    Op::write(104, "hsetnx", 4, hsetnx),
-    Op::write(105, "hincrby", 4, hincrby),
+    Op::free(102, "hdel", -3, hdel).expects(expect_every::<1>),
+    Op::write(103, "hmset", -4, hmset).expects(expect_every::<2>),
+    Op::write(104, "hsetnx", 4, hsetnx).expects(expect_every::<2>),
+    Op::write(105, "hincrby", 4, hincrby).expects(expect_every::<2>),
     Op::write(106, "hincrbyfloat", 4, hincrbyfloat),
     Op::read(107, "hmget", -3, hmget),
     Op::read(108, "hlen", 2, hlen),

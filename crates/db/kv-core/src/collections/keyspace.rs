@@ -14,6 +14,7 @@ use stdx::Prng;
 
 use super::failure::{Done, Failure};
 use super::head::Head;
+use super::lookahead::Lookahead;
 use super::pages::{Pages, is_reserved};
 use super::tree::Tree;
 use crate::database::qualify;
@@ -58,11 +59,18 @@ impl Collection {
     }
 }
 
+impl Map {
+    pub(super) const fn number(self) -> u8 {
+        self.1
+    }
+}
+
 /// The keys of one replica at one log position.
 ///
 /// Every method that returns a `Result` fails if storage cannot be read; pass that on with `?`.
 pub struct Keyspace<'k> {
     pages: Pages<'k>,
+    lookahead: Option<Box<Lookahead>>,
     /// The keys that were opened or written, in the order of their first use.
     entries: SmallVec<[Entry; 1]>,
     /// Their positions by key, once there are too many for a linear search.
@@ -123,6 +131,7 @@ impl<'k> Keyspace<'k> {
     pub(crate) fn new(records: &'k mut dyn Records<Error = Failure>) -> Self {
         Self {
             pages: Pages::new(records),
+            lookahead: None,
             entries: SmallVec::new(),
             index: BTreeMap::new(),
             events: SmallVec::new(),
@@ -448,9 +457,12 @@ impl<'k> Keyspace<'k> {
     }
 
     pub(super) fn tree(&mut self, Map(collection, map): Map) -> Result<Tree<'_, 'k>, Failure> {
-        let entry = &mut self.entries[collection.0];
+        let (entry, ahead) = (
+            &mut self.entries[collection.0],
+            self.lookahead.as_deref_mut(),
+        );
         match &mut entry.value {
-            Value::Collection(head) => Ok(Tree::new(&mut self.pages, &entry.key, head, map)),
+            Value::Collection(head) => Ok(Tree::new(&mut self.pages, ahead, &entry.key, head, map)),
             _ => Err(Failure::NO_SUCH_KEY),
         }
     }

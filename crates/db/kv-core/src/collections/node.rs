@@ -34,9 +34,17 @@ const SPARE_BYTES: usize = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeRef<'n>(pub(super) &'n [u8]);
 
-/// An owned node, and the offset of its last entry if that is known, or else 0.
+/// An owned node.
 #[derive(Clone, Debug)]
-pub(super) struct Node(Vec<u8>, Cell<usize>);
+pub(super) struct Node(Vec<u8>, Cell<Layout>);
+
+/// What is known about the offsets of a node's entries. It is reset whenever they may move.
+#[derive(Clone, Copy, Debug, Default)]
+struct Layout {
+    /// The offset of the last entry, or 0.
+    last: u32,
+    is_marked: bool,
+}
 
 /// A subtree as its parent describes it.
 #[derive(Clone, Copy, Debug)]
@@ -92,6 +100,15 @@ impl Spot {
 
     pub(super) const fn range(self) -> Range<usize> {
         self.start..self.end
+    }
+
+    /// The offset and new value of the only byte that changes in an inner node's entry, when its
+    /// child's length changes from `old` to `new`. `None` if more than the lowest digit changes.
+    #[inline]
+    pub(super) fn recount(self, old: u64, new: u64) -> Option<(usize, u8)> {
+        let digits = (old | 1).ilog2() as usize / 7 + 1;
+        let byte = new.to_le_bytes()[0] & 0x7f | u8::from(digits > 1) << 7;
+        (old >> 7 == new >> 7).then(|| (self.end - digits, byte))
     }
 
     /// The gap before the entry.
@@ -188,6 +205,21 @@ fn take_entry<'n>(rest: &mut &'n [u8]) -> Option<(&'n [u8], &'n [u8])> {
     entry.split_at_checked(key_len)
 }
 
+/// Passes the leading entries that their first eight bytes show to be below a key. Returns their
+/// number, the entries from the last of them on, and those behind it.
+#[inline]
+fn pass_lower<'n>(entries: &'n [u8], key: &[u8]) -> (usize, &'n [u8], &'n [u8]) {
+    let key = key.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
+    let (mut count, mut last, mut rest) = (0, entries, entries);
+    while let Some([key_len @ 8..0x80, value_len @ ..0x80, prefix @ ..]) = rest.first_chunk::<10>()
+        && u64::from_be_bytes(*prefix) < key
+        && let Some(tail) = rest.get(2 + usize::from(*key_len) + usize::from(*value_len)..)
+    {
+        (count, last, rest) = (count + 1, rest, tail);
+    }
+    (count, last, rest)
+}
+
 #[inline(never)]
 fn split_lengths(entry: &[u8]) -> Option<(usize, usize, &[u8])> {
     let (key_len, tail) = split_varint(entry)?;
@@ -251,6 +283,20 @@ impl<'n> NodeRef<'n> {
         take_entry(&mut self.0.get(spot.start..spot.end)?)
     }
 
+    /// The child in an entry of an inner node.
+    #[inline]
+    pub(super) fn child_in(self, spot: Spot) -> Option<Child> {
+        Child::decode(self.entry_at(spot)?.1)
+    }
+
+    /// The entry that follows another, if any.
+    pub(super) fn spot_after(self, spot: Spot) -> Option<Spot> {
+        let before = self.0.get(spot.end..)?;
+        let mut rest = before;
+        take_entry(&mut rest)?;
+        Some(self.spot_between(spot.position + 1, before, rest))
+    }
+
     /// Returns true if it has a first entry, and the key of that is empty.
     pub(super) fn begins_keyless(self) -> bool {
         self.0.get(FRONT) == Some(&0)
@@ -258,7 +304,7 @@ impl<'n> NodeRef<'n> {
 
     /// The entry of a leaf with this key, or the gap where it belongs.
     pub(super) fn find(self, key: &[u8]) -> Spot {
-        let (mut rest, mut position) = (self.body(), 0);
+        let (mut position, _, mut rest) = pass_lower(self.body(), key);
         loop {
             let before = rest;
             match take_entry(&mut rest).map(|(other, _)| compare(other, key)) {
@@ -272,8 +318,11 @@ impl<'n> NodeRef<'n> {
     /// The last child that does not begin above a key, or else the first. `None` if its separator
     /// is truncated and cannot decide.
     pub(super) fn find_child(self, key: &[u8]) -> Option<(Spot, Child)> {
-        let (mut chosen, mut rest, mut position) = (self.body(), self.body(), 0);
-        take_entry(&mut rest)?;
+        let (passed, mut chosen, mut rest) = pass_lower(self.body(), key);
+        let mut position = passed.saturating_sub(1);
+        if passed == 0 {
+            take_entry(&mut rest)?;
+        }
         loop {
             let before = rest;
             match take_entry(&mut rest) {
@@ -361,7 +410,7 @@ impl Node {
         let mut bytes = Vec::with_capacity(node.0.len() + SPARE_BYTES);
         bytes.extend_from_slice(node.0);
         bytes.resize(bytes.len().max(FRONT), 0);
-        Self(bytes, Cell::new(0))
+        Self(bytes, Cell::default())
     }
 
     /// Moves the node out. The caller must replace what is left.
@@ -373,13 +422,37 @@ impl Node {
         NodeRef(&self.0)
     }
 
+    /// Sets a mark that stays until an entry is added, removed, moved or given another key.
+    #[inline]
+    pub(super) fn mark(&self) -> NodeRef<'_> {
+        let is_marked = true;
+        self.1.update(|layout| Layout {
+            is_marked,
+            ..layout
+        });
+        self.view()
+    }
+
+    #[inline]
+    pub(super) const fn is_marked(&self) -> bool {
+        self.1.get().is_marked
+    }
+
+    /// Applies a result of [`Spot::recount`].
+    #[inline]
+    pub(super) fn set_byte(&mut self, (offset, byte): (usize, u8)) {
+        self.0[offset] = byte;
+    }
+
     /// The last entry of an inner node.
     pub(super) fn last_child(&self) -> Option<(Spot, Child)> {
         let (node, position) = (self.view(), self.view().count().checked_sub(1)?);
-        if self.1.get() == 0 {
-            self.1.set(node.skip(FRONT, position));
+        let mut layout = self.1.get();
+        if layout.last == 0 {
+            layout.last = u32::try_from(node.skip(FRONT, position)).ok()?;
+            self.1.set(layout);
         }
-        let before = self.0.get(self.1.get()..)?;
+        let before = self.0.get(layout.last as usize..)?;
         let mut rest = before;
         let child = Child::decode(take_entry(&mut rest)?.1)?;
         Some((node.spot_between(position, before, rest), child))
@@ -441,7 +514,7 @@ impl Node {
 
     pub(super) fn splice(&mut self, splice: &Splice<'_>) {
         splice.apply(&mut self.0, 0);
-        self.1.set(0);
+        self.1.take();
     }
 
     pub(super) fn append(&mut self, other: NodeRef<'_>) {
@@ -471,9 +544,9 @@ impl Node {
         right.split(cut, pieces);
     }
 
-    /// Also forgets the offset of the last entry.
+    /// Also forgets the layout.
     fn set_count(&mut self, count: usize) {
-        self.1.set(0);
+        self.1.take();
         self.0[1] = u8::try_from(count).unwrap_or(u8::MAX);
     }
 }

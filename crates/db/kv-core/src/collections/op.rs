@@ -1,7 +1,8 @@
 //! One row of the table of collection commands.
 
 use super::failure::Done;
-use super::keyspace::Keyspace;
+use super::keyspace::{Collection, Keyspace};
+use super::lookahead::Lookahead;
 use super::output::Output;
 use crate::number::parse_i64;
 use crate::opcode::Effect;
@@ -12,6 +13,10 @@ pub type Args<'a> = [&'a [u8]];
 /// Runs a command whose arity was checked. It must be deterministic, and must never panic: every
 /// replica runs it, and runs it again after a restart.
 pub type Run = fn(&mut Keyspace<'_>, &Args<'_>, &mut Output) -> Done;
+
+/// Names the keys that consecutive calls of a command are likely to seek in a collection. Their
+/// arguments may be invalid, and the collection may have any type.
+pub(super) type Expect = fn(&mut Keyspace<'_>, Collection, &[&Args<'_>], &mut Lookahead);
 
 /// The positions of a command's keys among its arguments.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +51,7 @@ pub struct Op {
     pub reads_unnamed_keys: fn(&Args<'_>) -> bool,
     /// Its keys may be in different databases, so it gets them qualified.
     pub(super) spans_databases: bool,
+    pub(super) expect: Option<Expect>,
     pub(super) run: Run,
 }
 
@@ -61,6 +67,7 @@ impl Op {
             is_random: false,
             reads_unnamed_keys: |_| false,
             spans_databases: false,
+            expect: None,
             run,
         }
     }
@@ -101,6 +108,11 @@ impl Op {
             reads_unnamed_keys,
             ..self
         }
+    }
+
+    pub(super) const fn expects(self, expect: Expect) -> Self {
+        let expect = Some(expect);
+        Self { expect, ..self }
     }
 
     pub(super) const fn across_databases(self) -> Self {

@@ -233,7 +233,7 @@ impl<'k> Pages<'k> {
     }
 
     #[inline]
-    fn buffered(&mut self, at: usize, level: u8) -> Result<&Node, Failure> {
+    pub(super) fn buffered(&mut self, at: usize, level: u8) -> Result<&Node, Failure> {
         if self.buffer.is_spliced(at) {
             self.fill(at, level)?;
         }
@@ -243,7 +243,12 @@ impl<'k> Pages<'k> {
         }
     }
 
-    fn stored(&mut self, id: &Id, page: u64, level: u8) -> Result<Cow<'_, [u8]>, Failure> {
+    pub(super) fn stored(
+        &mut self,
+        id: &Id,
+        page: u64,
+        level: u8,
+    ) -> Result<Cow<'_, [u8]>, Failure> {
         match self.records.page(&page_key(id, page))? {
             Some((meta, bytes)) if meta.kind == Kind::Page && NodeRef(&bytes).level() == level => {
                 Ok(bytes)

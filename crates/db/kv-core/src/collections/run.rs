@@ -4,15 +4,21 @@
 //! once, and stores it and each changed page once. Its records, replies and effects are those of
 //! its commands applied one by one, so replicas need not agree on where runs begin and end.
 
+use smallvec::SmallVec;
+
 use super::call::{refusal, transact};
 use super::failure::Failure;
 use super::output::Output;
-use super::{Call, is_reserved};
+use super::{Call, Keyspace, is_reserved};
 use crate::command::Command;
 use crate::execution::Execution;
 use crate::opcode::Effect;
 use crate::reply::Reply;
 use crate::table::Table;
+
+/// The most commands of a run with a [lookahead](super::lookahead). Each reads other pages, which
+/// must still be in the CPU cache when they are stored: with 128, `ZADD` takes an eighth longer.
+const LOOKAHEAD_COMMANDS: usize = 16;
 
 /// The number of leading commands that may form a run.
 pub(crate) fn run_length(commands: &[Command<'_>]) -> usize {
@@ -48,6 +54,7 @@ impl<T: Table> Execution<'_, T> {
         let (mut count, mut is_interrupted) = (0, false);
         let outcome = transact(self, &mut |keyspace| {
             let mut out = Output::new(replies.is_some());
+            let commands = look_ahead(keyspace, commands).unwrap_or(commands);
             for call in commands.iter().filter_map(as_call) {
                 let done = call.run(keyspace, &mut out);
                 let goes_on = done.is_ok() && keyspace.continue_run();
@@ -79,6 +86,27 @@ impl<T: Table> Execution<'_, T> {
         }
         Ok(count.max(1))
     }
+}
+
+/// Searches for the keys of the leading commands if that pays, and returns those commands.
+fn look_ahead<'c, 'a>(
+    keyspace: &mut Keyspace<'_>,
+    commands: &'c [Command<'a>],
+) -> Option<&'c [Command<'a>]> {
+    let first = as_call(commands.first()?).filter(|it| it.op().expect.is_some())?;
+    let commands = &commands[..commands.len().min(LOOKAHEAD_COMMANDS)];
+    let looked = keyspace.look_ahead(first.keys().first()?, |keyspace, collection, lookahead| {
+        let calls = commands.iter().filter_map(as_call);
+        let calls: SmallVec<[_; LOOKAHEAD_COMMANDS]> = calls.collect();
+        for same in calls.chunk_by(|a, b| a.op() == b.op()) {
+            if let Some(expect) = same[0].op().expect {
+                let args = same.iter().map(|it| it.args());
+                let args: SmallVec<[_; LOOKAHEAD_COMMANDS]> = args.collect();
+                expect(keyspace, collection, &args, lookahead);
+            }
+        }
+    });
+    looked.then_some(commands)
 }
 
 const fn as_call<'c, 'a>(command: &'c Command<'a>) -> Option<&'c Call<'a>> {

@@ -4,7 +4,7 @@ use core::ops::Range;
 
 use super::arguments::non_negative;
 use super::cursor::{Page, Scan, hashed, name_of, parse_cursor};
-use super::dictionary::Dictionary;
+use super::dictionary::{Dictionary, expect_every};
 use super::sample::{Sample, distinct};
 use super::{Args, Direction, Done, Failure, Group, KeySpec, Keyspace, Op, Output};
 use crate::limits::COMPACT_ELEMENTS_MAX;
@@ -12,8 +12,8 @@ use crate::number::parse_i64;
 use crate::value::Kind;
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(300, "sadd", -3, sadd),
-    Op::free(301, "srem", -3, srem),
+    Op::write(300, "sadd", -3, sadd).expects(expect_every::<1>),
+    Op::free(301, "srem", -3, srem).expects(expect_every::<1>),
     Op::free(302, "spop", -2, spop).random(),
     Op::free(303, "smove", 4, smove).keys(KeySpec::Range(1, 2)),
     Op::read(304, "scard", 2, scard),

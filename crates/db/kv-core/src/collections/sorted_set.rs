@@ -17,7 +17,8 @@ use core::ops::Range;
 use bytes::BytesMut;
 use smallvec::SmallVec;
 
-use super::cursor::{Page, Scan, hashed, prefixed};
+use super::cursor::{Page, Scan, expect_names, hashed, prefixed};
+use super::lookahead::Lookahead;
 use super::tree::Path;
 use super::{Collection, Direction, Done, Failure, Keyspace, Map};
 use crate::limits::{
@@ -113,6 +114,19 @@ impl SortedSet {
             None => {}
         }
         Ok([old, new])
+    }
+
+    /// Expects a member in the index, and with a new score in the order. Returns false if there
+    /// is no room.
+    pub(super) fn expect(
+        self,
+        lookahead: &mut Lookahead,
+        member: &[u8],
+        score: Option<f64>,
+    ) -> bool {
+        let encoded = score.map(|score| encode(score).to_be_bytes());
+        expect_names(lookahead, self.index(), [member].into_iter())
+            && encoded.is_none_or(|encoded| lookahead.expect(self.order(), &encoded, member))
     }
 
     fn reorder(

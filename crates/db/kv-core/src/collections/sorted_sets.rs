@@ -9,18 +9,21 @@ use smallvec::SmallVec;
 use super::Direction::{Backward, Forward};
 use super::arguments::{MultiPop, non_negative, window};
 use super::cursor::{Page, Scan, parse_cursor};
+use super::lookahead::{KEYS_MAX, Lookahead};
 use super::sample::{Sample, pairs_if};
 use super::sorted_set::SortedSet;
-use super::{Args, Direction, Done, Failure, KeySpec, Keyspace, Op, Output, is};
+use super::{Args, Collection, Direction, Done, Failure, KeySpec, Keyspace, Op, Output, is};
 use crate::number::parse_f64;
 use crate::value::Kind;
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(400, "zadd", -4, zadd),
-    Op::write(401, "zincrby", 4, zadd),
-    Op::free(402, "zrem", -3, zrem),
-    Op::free(403, "zpopmin", -2, |k, a, o| pop(k, a, o, Forward)),
-    Op::free(404, "zpopmax", -2, |k, a, o| pop(k, a, o, Backward)),
+    Op::write(400, "zadd", -4, zadd).expects(expect_added),
+    Op::write(401, "zincrby", 4, zadd).expects(expect_added),
+    Op::free(402, "zrem", -3, zrem).expects(expect_removed),
+    Op::free(403, "zpopmin", -2, |k, a, o| pop(k, a, o, Forward))
+        .expects(|k, c, a, l| expect_popped(k, c, a, l, Forward)),
+    Op::free(404, "zpopmax", -2, |k, a, o| pop(k, a, o, Backward))
+        .expects(|k, c, a, l| expect_popped(k, c, a, l, Backward)),
     Op::free(405, "zmpop", -4, zmpop).keys(KeySpec::Counted(1)),
     Op::read(406, "zcard", 2, zcard),
     Op::read(407, "zscore", 3, zscore),
@@ -128,6 +131,44 @@ pub(super) fn zadd(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outpu
         }),
     }
     Ok(())
+}
+
+fn expect_added(_: &mut Keyspace<'_>, set: Collection, calls: &[&Args<'_>], ahead: &mut Lookahead) {
+    for args in calls {
+        // Options are not scores, and an increment is not the new one.
+        let (_, pairs) = args.get(2..).unwrap_or_default().as_rchunks();
+        let is_increment = args[0] == b"zincrby";
+        let mut pairs =
+            (pairs.iter()).filter_map(|[score, member]| Some((parse_f64(score)?, member)));
+        pairs.all(|(score, it)| SortedSet(set).expect(ahead, it, (!is_increment).then_some(score)));
+    }
+}
+
+fn expect_removed(
+    _: &mut Keyspace<'_>,
+    set: Collection,
+    calls: &[&Args<'_>],
+    ahead: &mut Lookahead,
+) {
+    let mut members = calls.iter().flat_map(|args| args.iter().skip(2));
+    members.all(|member| SortedSet(set).expect(ahead, member, None));
+}
+
+fn expect_popped(
+    keyspace: &mut Keyspace<'_>,
+    set: Collection,
+    calls: &[&Args<'_>],
+    ahead: &mut Lookahead,
+    end: Direction,
+) {
+    let count = |args: &Args<'_>| args.get(2).map_or(1, |it| non_negative(it).unwrap_or(0));
+    let count = calls
+        .iter()
+        .map(|it| count(it))
+        .fold(0, u64::saturating_add);
+    let set = SortedSet(set);
+    let ranks = window(0..set.len(keyspace), end, 0, count.min(KEYS_MAX as u64));
+    let _reported_by_the_pop = set.scan(keyspace, ranks, end, |it, _| set.expect(ahead, it, None));
 }
 
 /// Replaces a key by a sorted set of distinct members, and writes their number. An empty result

@@ -17,6 +17,7 @@ pub(super) use self::path::Path;
 use super::failure::{Done, Failure};
 use super::head::Head;
 use super::keyspace::Direction;
+use super::lookahead::Lookahead;
 use super::node::{Child, Cut, NODE_ENTRIES_MAX, Node, NodeRef, SEPARATOR_BYTES_MAX, compare};
 use super::pages::{Id, Pages};
 
@@ -30,6 +31,7 @@ type Overlaps = SmallVec<[(usize, Child, Range<u64>); 4]>;
 /// One map of a collection.
 pub(super) struct Tree<'t, 'k> {
     pages: &'t mut Pages<'k>,
+    lookahead: Option<&'t mut Lookahead>,
     key: &'t [u8],
     head: &'t mut Head,
     map: usize,
@@ -47,6 +49,7 @@ enum Step {
 impl<'t, 'k> Tree<'t, 'k> {
     pub(super) fn new(
         pages: &'t mut Pages<'k>,
+        lookahead: Option<&'t mut Lookahead>,
         key: &'t [u8],
         head: &'t mut Head,
         map: u8,
@@ -54,6 +57,7 @@ impl<'t, 'k> Tree<'t, 'k> {
         let map = usize::from(map);
         Self {
             pages,
+            lookahead,
             key,
             head,
             map,

@@ -88,6 +88,38 @@ fn runs_give_the_records_replies_and_effects_of_single_commands() {
     }
 }
 
+/// Only trees of three levels or more get a lookahead. Long names make them with few elements.
+#[test]
+fn runs_on_deep_trees_give_the_records_of_single_commands() {
+    let types = [
+        "hset k @ #|hdel k @ @ @ @|hincrby k @ 1|hsetnx k @ #|hmset k @ # @ #|hset k @|hdel k @",
+        "sadd k @|srem k @ @ @ @|sadd k @ @ @|spop k|srem k @|zpopmin k",
+        "zadd k # @|zpopmin k|zadd k GT # @ # @|zincrby k # @|zrem k @ @|zpopmax k 3|zpopmin k x",
+    ];
+    for (seed, common) in (0..).zip(types.into_iter().cycle().take(6)) {
+        let (mut prng, mut replicas) = (Prng::from_seed(seed), <[Replica; 2]>::default());
+        let (common, width) = (
+            common.split('|').collect::<Vec<_>>(),
+            [40, 120][usize::from(seed > 2)],
+        );
+        for round in 0..30 {
+            let mut line = || {
+                let pattern = match prng.below(10) {
+                    0 => *prng.choose(&common).unwrap(),
+                    _ => common[usize::from(round >= 15)],
+                };
+                let words = pattern.split(' ').map(|word| match word {
+                    "@" => format!("{:0width$}", prng.below(2_000)),
+                    "#" => prng.below(400).to_string(),
+                    _ => word.to_owned(),
+                });
+                words.collect::<Vec<_>>().join(" ")
+            };
+            assert_same(&mut replicas, &(0..100).map(|_| line()).collect::<Vec<_>>());
+        }
+    }
+}
+
 #[test]
 fn any_write_may_join_or_end_a_run() {
     let (mut prng, start) = (Prng::from_seed(30), filled(140));

@@ -2,6 +2,9 @@
 
 use crate::collections::op::Op;
 
+/// The most arguments of [`Arguments::Short`], the name included.
+pub(super) const SHORT_MAX: usize = 4;
+
 /// A collection command with its arguments.
 ///
 /// Reply: `Ok`, `Integer`, `Output` or `Error`.
@@ -9,35 +12,36 @@ use crate::collections::op::Op;
 pub struct Call<'a> {
     pub(super) op: &'static Op,
     pub(super) seed: u64,
-    /// The first is the name of `op`.
-    pub(super) args: Vec<&'a [u8]>,
-    /// Those of `args` that are keys and short enough to exist.
-    pub(super) keys: KeyList<'a>,
+    pub(super) arguments: Arguments<'a>,
 }
 
-/// Keys, without an allocation for a single one. A `SmallVec` would make `'a` invariant.
+/// The arguments, of which the first is the command's name, and the keys among them. Most calls
+/// need no allocation. A `SmallVec` would make `'a` invariant.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum KeyList<'a> {
-    One(&'a [u8]),
-    /// None, or at least two.
-    Many(Vec<&'a [u8]>),
+pub(super) enum Arguments<'a> {
+    /// So many arguments, followed by empty ones. The second is the only key.
+    Short(u8, [&'a [u8]; SHORT_MAX]),
+    /// More arguments, of which the second is the only key.
+    Long(Vec<&'a [u8]>),
+    /// Any other arguments, and those of them that are keys and short enough to exist.
+    General(Vec<&'a [u8]>, Vec<&'a [u8]>),
 }
 
-impl<'a> KeyList<'a> {
+impl<'a> Arguments<'a> {
     #[inline]
-    pub(super) fn push(&mut self, key: &'a [u8]) {
+    pub(super) fn all(&self) -> &[&'a [u8]] {
         match self {
-            Self::One(first) => *self = Self::Many(vec![*first, key]),
-            Self::Many(keys) if keys.is_empty() => *self = Self::One(key),
-            Self::Many(keys) => keys.push(key),
+            Self::Short(len, args) => &args[..usize::from(*len)],
+            Self::Long(args) | Self::General(args, _) => args,
         }
     }
 
     #[inline]
-    pub(super) const fn as_slice(&self) -> &[&'a [u8]] {
+    pub(super) const fn keys(&self) -> &[&'a [u8]] {
         match self {
-            Self::One(key) => core::slice::from_ref(key),
-            Self::Many(keys) => keys.as_slice(),
+            Self::Short(_, args) => core::slice::from_ref(&args[1]),
+            Self::Long(args) => core::slice::from_ref(&args.as_slice()[1]),
+            Self::General(_, keys) => keys.as_slice(),
         }
     }
 }

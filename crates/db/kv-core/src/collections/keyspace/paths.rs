@@ -2,12 +2,34 @@
 
 use core::ops::Range;
 
-use super::{Direction, Keyspace, Map, check_size};
+use super::{Collection, Direction, Keyspace, Map, Value, check_size};
 use crate::collections::failure::{Done, Failure};
+use crate::collections::lookahead::Lookahead;
 use crate::collections::tree::Path;
 
 /// A [`Path`] is valid until its map is next used.
 impl Keyspace<'_> {
+    /// If a key holds a large collection, searches for the keys that `expect` names in it, and
+    /// returns true. It never fails: the command that needs a damaged record reports it.
+    pub(in crate::collections) fn look_ahead(
+        &mut self,
+        key: &[u8],
+        expect: impl FnOnce(&mut Self, Collection, &mut Lookahead),
+    ) -> bool {
+        let collection = self.load(key).ok().map(Collection);
+        let is_large = |it: &Collection| self.head(*it).is_some_and(Lookahead::pays_for);
+        let Some(collection) = collection.filter(is_large) else {
+            return false;
+        };
+        let mut lookahead = Lookahead::new();
+        expect(self, collection, &mut lookahead);
+        if let Value::Collection(head) = &self.entries[collection.0].value {
+            lookahead.search(&mut self.pages, head);
+        }
+        self.lookahead = Some(lookahead);
+        true
+    }
+
     /// Visits a range of ranks as [`Self::scan`] does, and removes all of it. Returns the number
     /// of elements.
     pub(in crate::collections) fn drain(

@@ -5,13 +5,14 @@
 //! scripts and slot migration replicate pages, so all replicas need the same ones. Whatever a path
 //! cannot do that way is left to that function.
 //!
-//! In a large tree, a run rarely meets the same page of the two lowest levels twice. A descent
-//! therefore does not copy those, and a simple edit buffers only the bytes that it changes.
+//! In a large tree, a run rarely meets the same page twice. A descent therefore copies none, and a
+//! simple edit buffers only the bytes that it changes. A page is copied when it is used again.
 
 use smallvec::SmallVec;
 
 use super::{Element, Tree};
 use crate::collections::failure::{Done, Failure};
+use crate::collections::lookahead::ROOT;
 use crate::collections::node::{Child, Cut, Node, NodeRef, Size, Spot, Varints};
 use crate::collections::pages::Page;
 
@@ -24,9 +25,6 @@ pub(in crate::collections) struct Path {
     /// Every step takes the last child, and the gap is behind the last element.
     is_at_end: bool,
 }
-
-/// The highest level whose pages a descent does not copy.
-const UNCOPIED_LEVEL_MAX: u8 = 1;
 
 /// An entry of an inner node, the size of its child, and the frame that holds the child, if any.
 #[derive(Clone, Copy)]
@@ -56,9 +54,28 @@ impl Path {
         !self.leaf.is_empty()
     }
 
+    const fn is_behind_leaf(&self, leaf: &Step) -> bool {
+        leaf.child.len == self.leaf.position as u64
+    }
+
     /// Returns true if removing the element leaves no page empty.
     pub(in crate::collections) fn leaves_siblings(&self) -> bool {
         self.steps.iter().all(|step| step.child.len > 1)
+    }
+}
+
+impl Step {
+    #[inline]
+    fn new(spot: Spot, child: Child, node: &Page<'_>) -> Self {
+        Self {
+            spot,
+            child,
+            size: node.view().size(),
+            frame: match node {
+                Page::Buffered(frame, _) => *frame,
+                Page::Stored(_) => None,
+            },
+        }
     }
 }
 
@@ -87,17 +104,86 @@ impl Tree<'_, '_> {
     }
 
     /// Loads the path to a key or to its gap. Returns false if only a search by rank can find it:
-    /// a truncated separator does not decide, or the gap belongs to the next leaf.
+    /// a truncated separator does not decide, or the gap belongs to a leaf with another parent.
     pub(in crate::collections) fn seek(
         &mut self,
         key: &[u8],
         path: &mut Path,
     ) -> Result<bool, Failure> {
-        let inner = |node: &Page<'_>| node.view().find_child(key);
-        let is_complete = self.descend(path, false, inner, |leaf| leaf.find(key))?;
-        let last = path.steps.last();
-        let is_behind_leaf = last.is_some_and(|it| it.child.len == path.leaf.position as u64);
-        Ok(is_complete && (path.is_at_end || !is_behind_leaf))
+        let Some((_, root)) = self.head.maps.get(self.map) else {
+            return Ok(false);
+        };
+        let id = self.head.id.as_ref();
+        let hints = (self.lookahead.as_mut()).map_or(&[][..], |it| it.take(id, self.map, key));
+        let hint_for = |page, level: u8| {
+            let hint = hints.get(usize::from(level))?.as_ref();
+            hint.filter(|hint| hint.page == page)
+        };
+        let (mut level, mut size, mut is_last) = (root.view().level(), root.view().size(), true);
+        // A stored page is not read if it has a hint.
+        let mut node = Some(Page::Buffered(None, root));
+        let mut hint = hint_for(ROOT, level).filter(|_| root.is_marked());
+        while let Some(below) = level.checked_sub(1) {
+            let found = match (&node, hint) {
+                (Some(node), Some(hint)) => {
+                    node.view().child_in(hint.spot).map(|it| (hint.spot, it))
+                }
+                (Some(node), None) => node.view().find_child(key),
+                (None, hint) => hint.map(|hint| (hint.spot, hint.child)),
+            };
+            let Some((spot, child)) = found else {
+                return Ok(false);
+            };
+            is_last &= spot.position + 1 == size.count;
+            let id = id.ok_or(Failure::CORRUPT)?;
+            let frame = self.pages.buffer.position(id, child.page);
+            (level, hint) = (below, hint_for(child.page, below));
+            (size, node) = match (frame, hint) {
+                (Some(frame), _) => {
+                    let node = self.pages.buffered(frame, level)?;
+                    hint = hint.filter(|_| node.is_marked());
+                    (node.view().size(), Some(Page::Buffered(Some(frame), node)))
+                }
+                (None, Some(hint)) => (hint.size, None),
+                (None, None) => {
+                    let bytes = self.pages.stored(id, child.page, level)?;
+                    (NodeRef(&bytes).size(), Some(Page::Stored(bytes)))
+                }
+            };
+            path.steps.push(Step {
+                spot,
+                child,
+                size,
+                frame,
+            });
+        }
+        let searched = || node.map(|node| node.view().find(key));
+        path.leaf = (hint.map(|it| it.spot).or_else(searched)).ok_or(Failure::CORRUPT)?;
+        path.is_at_end = is_last && path.leaf.position == size.count;
+        match path.steps.last() {
+            Some(leaf) if path.is_behind_leaf(leaf) && !path.is_at_end => {
+                self.enter_next_leaf(path)
+            }
+            _ => Ok(true),
+        }
+    }
+
+    /// Moves a path from the gap behind a leaf to the same gap in the next leaf. Returns false if
+    /// that has another parent.
+    fn enter_next_leaf(&mut self, path: &mut Path) -> Result<bool, Failure> {
+        let id = self.id()?;
+        let (parent, leaf) = match &mut path.steps[..] {
+            [.., parent, leaf] => (self.pages.visit((&id, parent.child.page), 1, false)?, leaf),
+            [leaf] => (Page::Buffered(None, &self.head.maps[self.map].1), leaf),
+            [] => return Ok(false),
+        };
+        let Some(spot) = parent.view().spot_after(leaf.spot) else {
+            return Ok(false);
+        };
+        let child = parent.view().child_in(spot).ok_or(Failure::CORRUPT)?;
+        let node = self.pages.visit((&id, child.page), 0, false)?;
+        (*leaf, path.leaf) = (Step::new(spot, child, &node), node.view().spot(0).gap());
+        Ok(true)
     }
 
     /// Loads the path to the element at a rank, or to the gap before it.
@@ -110,25 +196,32 @@ impl Tree<'_, '_> {
         let len = self.head.maps.get(self.map).map_or(0, |(len, _)| *len);
         let from_end = len.saturating_sub(rank);
         let is_at_an_end = rank == 0 || from_end <= 1;
-        let rank = core::cell::Cell::new(rank);
-        let inner = |node: &Page<'_>| {
-            // Queues and logs work at the end, which takes a scan of the whole node to reach.
-            if let (Page::Buffered(_, node), ..=1) = (node, from_end) {
-                let (spot, child) = node.last_child()?;
-                rank.set(child.len.checked_sub(from_end)?);
-                return Some((spot, child));
-            }
-            let (spot, child, within) = node.view().child_at(rank.get())?;
-            rank.set(within);
-            Some((spot, child))
-        };
-        let leaf = |node: NodeRef<'_>| {
-            let spot = node.spot(super::position(rank.get()));
-            if is_gap { spot.gap() } else { spot }
-        };
-        let is_complete = self.descend(path, is_at_an_end, inner, leaf)?;
-        let is_found = is_complete && path.exists() != is_gap;
-        is_found.then_some(()).ok_or(Failure::CORRUPT)
+        let (_, root) = self.head.maps.get(self.map).ok_or(Failure::CORRUPT)?;
+        let (mut node, mut rank, mut is_last) = (Page::Buffered(None, root), rank, true);
+        while let Some(level) = node.view().level().checked_sub(1) {
+            let found = match (&node, from_end) {
+                // Queues and logs work at the end, which takes a scan of the whole node to reach.
+                (Page::Buffered(_, node), ..=1) => (node.last_child()).and_then(|(spot, child)| {
+                    Some((spot, child, child.len.checked_sub(from_end)?))
+                }),
+                _ => node.view().child_at(rank),
+            };
+            let (spot, child, within) = found.ok_or(Failure::CORRUPT)?;
+            is_last &= spot.position + 1 == node.view().count();
+            let id = self.head.id.as_ref().ok_or(Failure::CORRUPT)?;
+            // At an end, the next command is likely to take the same path.
+            (node, rank) = (
+                self.pages.visit((id, child.page), level, is_at_an_end)?,
+                within,
+            );
+            path.steps.push(Step::new(spot, child, &node));
+        }
+        let spot = node.view().spot(super::position(rank));
+        path.leaf = if is_gap { spot.gap() } else { spot };
+        path.is_at_end = is_last && spot.position == node.view().count();
+        (path.exists() != is_gap)
+            .then_some(())
+            .ok_or(Failure::CORRUPT)
     }
 
     /// Passes the key and value at the end of a path to `read`. The path must lead to an element.
@@ -145,43 +238,6 @@ impl Tree<'_, '_> {
         Ok(read(key, value))
     }
 
-    /// Returns false if `inner` chooses no child. `is_hot` means that the next command is likely to
-    /// take the same path.
-    #[inline]
-    fn descend(
-        &mut self,
-        path: &mut Path,
-        is_hot: bool,
-        inner: impl Fn(&Page<'_>) -> Option<(Spot, Child)>,
-        leaf: impl Fn(NodeRef<'_>) -> Spot,
-    ) -> Result<bool, Failure> {
-        let Some((_, root)) = self.head.maps.get(self.map) else {
-            return Ok(false);
-        };
-        let (mut node, mut is_last) = (Page::Buffered(None, root), true);
-        while let Some(level) = node.view().level().checked_sub(1) {
-            let Some((spot, child)) = inner(&node) else {
-                return Ok(false);
-            };
-            is_last &= spot.position + 1 == node.view().count();
-            let id = self.head.id.as_ref().ok_or(Failure::CORRUPT)?;
-            let copies = is_hot || level > UNCOPIED_LEVEL_MAX;
-            node = self.pages.visit((id, child.page), level, copies)?;
-            path.steps.push(Step {
-                spot,
-                child,
-                size: node.view().size(),
-                frame: match node {
-                    Page::Buffered(frame, _) => frame,
-                    Page::Stored(_) => None,
-                },
-            });
-        }
-        path.leaf = leaf(node.view());
-        path.is_at_end = is_last && path.leaf.position == node.view().count();
-        Ok(true)
-    }
-
     /// Replaces the element or the gap at the end of a path by at most one element. A removal needs
     /// [`Path::leaves_siblings`].
     pub(in crate::collections) fn edit(&mut self, path: &Path, element: Element<'_>) -> Done {
@@ -195,6 +251,9 @@ impl Tree<'_, '_> {
         };
         let leaf = path.leaf;
         let edit = Edit { leaf, element, cut };
+        if self.edit_simply(&path.steps, &edit) {
+            return Ok(());
+        }
         let (len, root) = &mut self.head.maps[self.map];
         let (len, mut root) = (edit.len_after(*len), root.take());
         self.edit_node(&mut root, &path.steps, &edit)?;
@@ -227,13 +286,6 @@ impl Tree<'_, '_> {
         let (at, page, len) = (spot.position, child.page, edit.len_after(child.len));
         let frame = match *frame {
             Some(frame) => frame,
-            None if self.splice_stored(steps, edit) => {
-                node.recount(*spot, Child { page, len });
-                return Ok(Outcome {
-                    is_changed: len != child.len,
-                    has_new_first: false,
-                });
-            }
             None => {
                 self.pages
                     .load(&self.id()?, page, node.view().level() - 1)?
@@ -267,50 +319,63 @@ impl Tree<'_, '_> {
         })
     }
 
-    /// Edits the pages of the last one or two steps without copying them. Returns false if one has
-    /// a frame, or if the edit changes more than an element and the number that counts it.
-    fn splice_stored(&mut self, steps: &[Step], edit: &Edit<'_>) -> bool {
-        let (Some((leaf, parents @ ([] | [_]))), Some(id)) = (steps.split_last(), &self.head.id)
-        else {
+    /// Makes an edit that changes only the leaf and one byte in each node above it, without copying
+    /// a page. Returns false for any other.
+    #[inline]
+    fn edit_simply(&mut self, steps: &[Step], edit: &Edit<'_>) -> bool {
+        let (Some((leaf, inner)), Some(id)) = (steps.split_last(), &self.head.id) else {
             return false;
         };
+        if edit.leaf.position == 0 {
+            return false;
+        }
         let (key, value) = edit.element.unwrap_or_default();
         let lengths = Varints::of([key.len() as u64, value.len() as u64]);
         let entry = [lengths.bytes(), key, value];
         let entry = edit.element.map_or(&[][..], |_| &entry);
         let added: usize = entry.iter().map(|part| part.len()).sum();
-        let len = edit.len_after(leaf.child.len);
         let size = Size {
             bytes: leaf.size.bytes + added - edit.leaf.range().len(),
             count: super::position(edit.len_after(leaf.size.count as u64)),
         };
-        let stays = |step: &Step, size: Size| {
+        let stays = |size: Size| {
             let is_merged = edit.element.is_none() && size.is_underfull();
-            step.frame.is_none() && !size.is_overfull() && !is_merged
+            !size.is_overfull() && !is_merged
         };
-        if edit.leaf.position == 0 || !stays(leaf, size) {
+        let recount =
+            |step: &Step| (step.spot).recount(step.child.len, edit.len_after(step.child.len));
+        let (len, root) = &mut self.head.maps[self.map];
+        let is_simple = stays(size)
+            && root.view().count() > 1
+            && !root.view().is_overfull()
+            && inner.iter().all(|step| stays(step.size))
+            && steps.iter().all(|step| recount(step).is_some());
+        if !is_simple {
             return false;
         }
         let buffer = &mut self.pages.buffer;
-        if let [parent] = parents {
-            // The count is the last byte of the leaf's entry.
-            let (Ok(count @ ..0x80), ..0x80) = (u8::try_from(len), leaf.child.len) else {
-                return false;
-            };
-            if !stays(parent, parent.size) {
-                return false;
-            }
-            if len != leaf.child.len {
-                let (end, front) = (leaf.spot.range().end, parent.size.front(1));
-                buffer.splice((id, parent.child.page), front, end - 1..end, &[&[count]]);
+        if edit.len_after(*len) != *len {
+            *len = edit.len_after(*len);
+            let mut changes = steps.iter().filter_map(recount);
+            changes.next().into_iter().for_each(|it| root.set_byte(it));
+            for ((level, step), (offset, byte)) in (1..=inner.len()).rev().zip(inner).zip(changes) {
+                if let Some(node) = step.frame.and_then(|at| buffer.write(at)) {
+                    node.set_byte((offset, byte));
+                } else {
+                    let front = step.size.front(u8::try_from(level).unwrap_or(u8::MAX));
+                    buffer.splice((id, step.child.page), front, offset..offset + 1, &[&[byte]]);
+                }
             }
         }
-        buffer.splice(
-            (id, leaf.child.page),
-            size.front(0),
-            edit.leaf.range(),
-            entry,
-        );
+        match leaf.frame.and_then(|at| buffer.write(at)) {
+            Some(node) => node.replace(edit.leaf, edit.element),
+            None => buffer.splice(
+                (id, leaf.child.page),
+                size.front(0),
+                edit.leaf.range(),
+                entry,
+            ),
+        }
         true
     }
 }

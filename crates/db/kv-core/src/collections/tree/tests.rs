@@ -1,13 +1,15 @@
 //! Single-descent edits against the general splice.
 
+use core::convert::Infallible;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use stdx::Prng;
 
-use crate::collections::{Done, Keyspace, Map, transact};
+use crate::collections::{Done, Keyspace, Map, is_reserved, transact};
 use crate::execution::Execution;
-use crate::{ClusterTime, Kind, MapTable};
+use crate::opcode::{Found, Records};
+use crate::{ClusterTime, Kind, MapTable, Record, Table};
 
 fn on_map(table: &mut MapTable, mut work: impl FnMut(&mut Keyspace<'_>, Map) -> Done) {
     let mut execution = Execution {
@@ -24,6 +26,12 @@ fn on_map(table: &mut MapTable, mut work: impl FnMut(&mut Keyspace<'_>, Map) -> 
         work(keyspace, collection.map(0))
     });
     let Ok(()) = writes.unwrap().apply(&mut execution);
+}
+
+fn expect<'k>(keyspace: &mut Keyspace<'_>, map: Map, keys: impl Iterator<Item = &'k Vec<u8>>) {
+    keyspace.look_ahead(b"key", |_, _, lookahead| {
+        keys.for_each(|key| assert!(lookahead.expect(map, &[], key)));
+    });
 }
 
 /// Sizes that fill nodes by count or by bytes, and elements that need a leaf of their own.
@@ -56,7 +64,11 @@ fn edits_by_key_leave_the_pages_of_the_general_splice() {
                 edits.push((key, is_put.then(|| random_value(&mut prng, seed)), existed));
             }
             on_map(&mut fast, |keyspace, map| {
-                for (key, value, existed) in &edits {
+                for (nth, (key, value, existed)) in edits.iter().enumerate() {
+                    if prng.chance(1, 15) {
+                        let keys = edits[nth..].iter().map(|it| &it.0);
+                        expect(keyspace, map, keys.filter(|_| prng.chance(9, 10)));
+                    }
                     assert_eq!(keyspace.contains(map, key)?, *existed);
                     match value {
                         Some(value) => assert_ne!(keyspace.put(map, key, value)?, *existed),
@@ -77,6 +89,51 @@ fn edits_by_key_leave_the_pages_of_the_general_splice() {
             assert!(fast == general, "seed {seed}, round {round}");
         }
     }
+}
+
+/// Counts the pages that are read one at a time.
+struct Counted<'t>(&'t MapTable, usize);
+
+impl Records for Counted<'_> {
+    type Error = Infallible;
+
+    fn time(&self) -> ClusterTime {
+        ClusterTime::default()
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Infallible> {
+        self.1 += usize::from(is_reserved(key));
+        let mut found = None;
+        self.0.peek_all(&[key], &mut |record| {
+            found = record.map(|it| (it.meta, it.value.to_vec().into()));
+        });
+        Ok(found)
+    }
+
+    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
+        self.0.peek_all(keys, visit);
+    }
+}
+
+#[test]
+fn a_simple_edit_of_an_expected_key_reads_no_page_on_its_own() {
+    let (mut table, key) = (MapTable::default(), |nth| format!("{nth:060}").into_bytes());
+    on_map(&mut table, |keyspace, map| {
+        (0..1_000).try_for_each(|nth| keyspace.put(map, &key(nth), b"a").map(drop))
+    });
+    let keys = [key(101), key(501), key(901)];
+    let reads = [0, keys.len()].map(|expected| {
+        let mut counted = Counted(&table, 0);
+        let Ok(writes) = transact(&mut counted, &mut |keyspace| {
+            let map = keyspace.open_or_create(b"key", Kind::Stream)?.map(0);
+            expect(keyspace, map, keys[..expected].iter());
+            keys.iter()
+                .try_for_each(|key| keyspace.put(map, key, b"b").map(drop))
+        });
+        assert!(writes.is_ok());
+        counted.1
+    });
+    assert_eq!(reads, [2 * keys.len(), 0]);
 }
 
 #[test]
