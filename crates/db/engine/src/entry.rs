@@ -5,6 +5,11 @@
 //! ```
 //!
 //! With a young record's four-byte header that is 7 bytes beside key and value.
+//!
+//! A page of a collection grows and shrinks by one element at a time, so it is *padded* to one of a
+//! few sizes. The length of the padding, a u16, then precedes the stored value.
+
+use core::ops::Range;
 
 use kv_core::layout::{header_len, put_header, split_value};
 use kv_core::{Kind, Meta, Patch, Splice};
@@ -19,6 +24,10 @@ pub(crate) const DIRTY_ODD: u8 = 2;
 pub(crate) const TOMBSTONE: u8 = 4;
 /// The disk has, or is about to have, something for this key.
 pub(crate) const ON_DISK: u8 = 8;
+
+/// The entry has padding. Only this module sees the bit.
+const PADDED: u8 = 0x80;
+const PADDING_FIELD: usize = size_of::<u16>();
 
 const DIRTY: u8 = DIRTY_EVEN | DIRTY_ODD;
 /// The bytes before the key.
@@ -40,11 +49,41 @@ impl Entry {
     /// A record.
     #[inline]
     pub(crate) fn record(flags: u8, key: &[u8], meta: Meta, value: &[u8]) -> Self {
-        let mut bytes = Vec::with_capacity(Self::len_of(key, meta, value));
+        let len = Self::len_of(key, meta, value);
+        if meta.kind == Kind::Page
+            && let Some(size) = padded_size(len)
+        {
+            return Self::padded(size, flags, key, |bytes| {
+                put_header(bytes, meta);
+                bytes.extend_from_slice(value);
+            });
+        }
+        let mut bytes = Vec::with_capacity(len);
         put_front(&mut bytes, flags, key);
         put_header(&mut bytes, meta);
         bytes.extend_from_slice(value);
         Self(bytes.into())
+    }
+
+    /// A record of `size` bytes, whose stored value `put_stored` appends.
+    fn padded(size: usize, flags: u8, key: &[u8], put_stored: impl FnOnce(&mut Vec<u8>)) -> Self {
+        let mut bytes = Vec::with_capacity(size);
+        put_front(&mut bytes, flags | PADDED, key);
+        bytes.extend_from_slice(&[0; PADDING_FIELD]);
+        put_stored(&mut bytes);
+        let end = bytes.len();
+        bytes.resize(size, 0);
+        let mut entry = Self(bytes.into());
+        entry.set_end(end);
+        entry
+    }
+
+    /// Moves the end of a padded entry's stored value.
+    #[inline]
+    fn set_end(&mut self, end: usize) {
+        let padding = u16::try_from(self.0.len() - end).expect("only small entries are padded");
+        let at = FRONT + self.key_len();
+        self.0[at..at + PADDING_FIELD].copy_from_slice(&padding.to_le_bytes());
     }
 
     /// A record whose stored value is given.
@@ -66,20 +105,22 @@ impl Entry {
         FRONT + key.len() + header_len(meta) + value.len()
     }
 
-    /// Writes another version over this one if it has the same length. A page may also differ by
-    /// an eighth, which the allocator's size class mostly absorbs.
+    /// Writes another version over this one if it needs the same size.
     #[inline]
     pub(crate) fn replace_in_place(&mut self, flags: u8, meta: Meta, value: &[u8]) -> bool {
-        let start = FRONT + self.key_len();
-        let len = start + header_len(meta) + value.len();
-        if len != self.0.len() {
-            if meta.kind != Kind::Page || len.abs_diff(self.0.len()) > len / 8 {
+        let mut start = FRONT + self.key_len();
+        let mut len = start + header_len(meta) + value.len();
+        if self.is_padded() {
+            if meta.kind != Kind::Page || padded_size(len) != Some(self.0.len()) {
                 return false;
             }
-            self.resize(len);
+            (start, len) = (start + PADDING_FIELD, len + PADDING_FIELD);
+            self.set_end(len);
+        } else if len != self.0.len() {
+            return false;
         }
-        self.0[0] = flags;
-        let (front, back) = self.0.split_at_mut(len - value.len());
+        self.set_flags(flags);
+        let (front, back) = self.0[..len].split_at_mut(len - value.len());
         put_header(&mut &mut front[start..], meta);
         back.copy_from_slice(value);
         true
@@ -87,7 +128,8 @@ impl Entry {
 
     /// Changes some bytes of a string. Returns false if the header's length would change.
     pub(crate) fn patch(&mut self, meta: Meta, patch: Patch<'_>) -> bool {
-        if self.value().map(|(old, _)| header_len(old)) != Some(header_len(meta)) {
+        let old_len = self.value().map(|(old, _)| header_len(old));
+        if old_len != Some(header_len(meta)) || self.is_padded() {
             return false;
         }
         let start = FRONT + self.key_len();
@@ -98,18 +140,58 @@ impl Entry {
         true
     }
 
-    /// Edits the value, which has `value_len` bytes.
+    /// Edits a page, which has `value_len` bytes. It moves only if it outgrows its padding, or is
+    /// left with more padding than data.
     #[inline]
     pub(crate) fn splice(&mut self, value_len: usize, splice: &Splice<'_>) {
-        let offset = self.0.len() - value_len;
-        self.0.edit(|bytes| splice.apply(bytes, offset));
+        let old_end = self.stored_range().end;
+        let (offset, end) = (
+            old_end - value_len,
+            old_end + splice.bytes.len() - splice.range.len(),
+        );
+        let fits = self.is_padded() && (self.0.len() / 2..=self.0.len()).contains(&end);
+        if end != old_end && !fits {
+            return self.splice_into_copy(value_len, splice);
+        }
+        let (start, page) = (splice.range.start, &mut self.0[offset..]);
+        if end != old_end {
+            page.copy_within(splice.range.end..value_len, start + splice.bytes.len());
+        }
+        page[start..][..splice.bytes.len()].copy_from_slice(splice.bytes);
+        page[..splice.front.len()].copy_from_slice(&splice.front);
+        if end != old_end {
+            self.set_end(end);
+        }
     }
 
-    /// Reads a byte of each cache line of a page, so that the waits for them overlap.
+    fn splice_into_copy(&mut self, value_len: usize, splice: &Splice<'_>) {
+        let (key, stored) = (self.key(), self.stored_value());
+        let (header, page) = stored.split_at(stored.len() - value_len);
+        let before = &page[splice.front.len()..splice.range.start];
+        let parts = [
+            header,
+            &splice.front,
+            before,
+            splice.bytes,
+            &page[splice.range.end..],
+        ];
+        let len = FRONT + key.len() + parts.iter().map(|part| part.len()).sum::<usize>();
+        *self = match padded_size(len) {
+            Some(size) => Self::padded(size, self.flags(), key, |bytes| {
+                parts.iter().for_each(|part| bytes.extend_from_slice(part));
+            }),
+            None => Self::stored(self.flags(), key, &parts.concat()),
+        };
+    }
+
+    /// Requests all cache lines of a page, so that the waits for them overlap.
     #[inline]
-    pub(crate) fn warm_page(&self) {
-        let lines = self.0.chunks(CACHE_LINE_BYTES).take(PAGE_LINES_MAX);
-        std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
+    pub(crate) fn prefetch_page(&self) {
+        let (lines, rest) = self.0.as_chunks::<CACHE_LINE_BYTES>();
+        for line in lines.iter().take(PAGE_LINES_MAX) {
+            prefetch(&line[0]);
+        }
+        rest.last().into_iter().for_each(prefetch);
     }
 
     /// Truncates the bytes or pads them with zeros.
@@ -122,7 +204,12 @@ impl Entry {
 
     #[inline]
     pub(crate) fn flags(&self) -> u8 {
-        self.0[0]
+        self.0[0] & !PADDED
+    }
+
+    #[inline]
+    fn is_padded(&self) -> bool {
+        self.0[0] & PADDED != 0
     }
 
     /// All its bytes.
@@ -138,7 +225,7 @@ impl Entry {
     }
 
     pub(crate) fn set_flags(&mut self, flags: u8) {
-        self.0[0] = flags;
+        self.0[0] = self.0[0] & PADDED | flags;
     }
 
     /// Whether the disk does not have it as it is.
@@ -163,7 +250,17 @@ impl Entry {
     /// Header and value as on disk; empty for a tombstone.
     #[inline]
     pub(crate) fn stored_value(&self) -> &[u8] {
-        &self.0[FRONT + self.key_len()..]
+        &self.0[self.stored_range()]
+    }
+
+    #[inline]
+    fn stored_range(&self) -> Range<usize> {
+        let start = FRONT + self.key_len();
+        if !self.is_padded() {
+            return start..self.0.len();
+        }
+        let padding = u16::from_le_bytes([self.0[start], self.0[start + 1]]);
+        start + PADDING_FIELD..self.0.len() - usize::from(padding)
     }
 
     /// The record; `None` for a tombstone.
@@ -181,9 +278,88 @@ impl Entry {
     }
 }
 
+/// The size of a page's entry that would have `len` bytes without padding; `None` if it gets none.
+///
+/// With the allocator's own size classes, a page would move after every fourth insertion.
+#[inline]
+const fn padded_size(len: usize) -> Option<usize> {
+    match len + PADDING_FIELD {
+        len @ 129..=512 => Some(len.next_multiple_of(128)),
+        len @ 513..=1_280 => Some(len.next_multiple_of(256)),
+        _ => None,
+    }
+}
+
+/// Requests a cache line. Unlike a load, this does not hold up the instructions behind it.
+#[inline]
+fn prefetch(byte: &u8) {
+    #[cfg(target_arch = "x86_64")]
+    #[expect(
+        unsafe_code,
+        reason = "the instruction is only reachable through an intrinsic"
+    )]
+    // SAFETY: every x86-64 CPU has SSE, and a prefetch has no effect on the program's state.
+    unsafe {
+        use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        _mm_prefetch::<_MM_HINT_T0>(core::ptr::from_ref(byte).cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    std::hint::black_box(*byte);
+}
+
 fn put_front(bytes: &mut Vec<u8>, flags: u8, key: &[u8]) {
     let length = u16::try_from(key.len()).expect("KEY_BYTES_MAX is below 64 KiB");
     bytes.push(flags);
     bytes.extend_from_slice(&length.to_le_bytes());
     bytes.extend_from_slice(key);
+}
+
+#[cfg(test)]
+mod tests {
+    use stdx::Prng;
+
+    use super::*;
+
+    #[test]
+    fn a_page_keeps_its_bytes_and_flags_through_every_size() {
+        let (kind, version, expires_ms) = (Kind::Page, 0, 0);
+        let meta = Meta {
+            kind,
+            version,
+            expires_ms,
+        };
+        for seed in 0..8 {
+            let (mut prng, mut page) = (Prng::from_seed(seed), vec![0, 0]);
+            let mut entry = Entry::record(ON_DISK, b"key", meta, &page);
+            let mut moves = 0;
+            for step in 0..600_u32 {
+                let (added, removed) = if step / 150 % 2 == 0 {
+                    (40, 10)
+                } else {
+                    (10, 40)
+                };
+                let start = 2 + prng.index(page.len() - 1);
+                let range = start..page.len().min(start + prng.index(removed));
+                let bytes = &vec![step.to_le_bytes()[0]; prng.index(added)];
+                let splice = Splice {
+                    front: [1, step.to_le_bytes()[0]],
+                    range,
+                    bytes,
+                };
+                let (old_len, old_size) = (page.len(), entry.len());
+                page = splice.applied_to(&page);
+                match prng.below(20) {
+                    0 if entry.replace_in_place(ON_DISK, meta, &page) => {}
+                    0 => entry = Entry::record(ON_DISK, b"key", meta, &page),
+                    _ => entry.splice(old_len, &splice),
+                }
+                entry.set_flags(entry.flags());
+                assert_eq!((entry.key(), entry.flags()), (&b"key"[..], ON_DISK));
+                assert_eq!(entry.value(), Some((meta, &page[..])), "seed {seed}");
+                assert!(entry.len() <= 2 * (page.len() + 16));
+                moves += u32::from(entry.len() != old_size && (150..1_200).contains(&old_len));
+            }
+            assert!(moves < 60, "seed {seed}: {moves}");
+        }
+    }
 }

@@ -101,9 +101,31 @@ impl Slots {
     #[inline]
     pub(crate) fn find_page(&self, key: Located<'_>) -> Option<&Entry> {
         self.slot(key.slot).table(key.hash).find(key.hash, |entry| {
-            entry.warm_page();
+            entry.prefetch_page();
             entry.key() == key.bytes
         })
+    }
+
+    /// [`Self::find_page`] for many keys. All their lines are requested before any is read.
+    pub(crate) fn find_all(&self, keys: &[&[u8]], mut visit: impl FnMut(Option<&Entry>)) {
+        for keys in keys.chunks(WARM_COUNT) {
+            let mut located = [Located::default(); WARM_COUNT];
+            for (located, key) in located.iter_mut().zip(keys) {
+                *located = Located::new(key);
+            }
+            let (located, mut entries) = (&located[..keys.len()], [None; WARM_COUNT]);
+            for (entry, key) in entries.iter_mut().zip(located) {
+                *entry = self.slot(key.slot).table(key.hash).find(key.hash, |_| true);
+            }
+            // The buckets are read first, and together.
+            let found = entries.iter().flatten();
+            std::hint::black_box(found.clone().fold(0, |sum, entry| sum ^ entry.len()));
+            found.for_each(|entry| entry.prefetch_page());
+            for (entry, key) in entries.iter().zip(located) {
+                let entry = entry.filter(|entry| entry.key() == key.bytes);
+                visit(entry.or_else(|| self.find_page(*key)));
+            }
+        }
     }
 
     #[inline]

@@ -461,6 +461,13 @@ impl Table for Store {
         Ok(found.map(|(meta, value)| Record { meta, value }))
     }
 
+    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
+        self.slots.find_all(keys, |entry| {
+            let found = entry.and_then(Entry::value);
+            visit(found.map(|(meta, value)| Record { meta, value }));
+        });
+    }
+
     fn slot(key: Located<'_>) -> u16 {
         key.slot
     }

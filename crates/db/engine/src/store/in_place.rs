@@ -51,14 +51,15 @@ impl Store {
             let page = splice.applied_to(old);
             return self.put(key, meta, &page);
         }
+        let old_bytes = entry.memory_bytes();
         entry.splice(old.len(), splice);
+        self.resident_bytes = self.resident_bytes + entry.memory_bytes() - old_bytes;
         entry.set_flags(flags | epoch);
         if flags & epoch == 0 {
             self.dirty_bytes += entry.len() as u64;
             self.note_changed(Changed::new(key.slot, key.hash));
         }
         let (added, removed) = (splice.bytes.len() as u64, splice.range.len() as u64);
-        self.resident_bytes = self.resident_bytes + added - removed;
         self.data_bytes = self.data_bytes + added - removed;
         Ok(())
     }
