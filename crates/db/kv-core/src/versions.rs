@@ -10,6 +10,12 @@ use bytes::{BufMut, BytesMut};
 use crate::slot::SLOT_COUNT;
 use crate::wire::{DecodeError, put_number, take_number};
 
+/// Floors are allocated for this many slots at a time. One of a thousand groups has 16 slots, and a
+/// flat array would cost it up to 128 KiB.
+const PAGE_SLOTS: u16 = 64;
+
+type Page = [u64; PAGE_SLOTS as usize];
+
 /// What is remembered of the versions of removed keys.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Versions {
@@ -17,8 +23,8 @@ pub(crate) struct Versions {
     peak: u64,
     /// What all slots count on from at least: the peak when everything was removed.
     base: u64,
-    /// The highest removed version of each slot; the slots behind the last have none.
-    removed: Vec<u64>,
+    /// The highest removed version of each slot. A page exists only if it has one above 0.
+    removed: Vec<Option<Box<Page>>>,
 }
 
 impl Versions {
@@ -33,7 +39,9 @@ impl Versions {
     /// The version with which a new key of a slot begins.
     #[inline]
     pub(crate) fn first(&self, slot: u16) -> u64 {
-        let removed = self.removed.get(usize::from(slot)).copied().unwrap_or(0);
+        let page = self.removed.get(usize::from(slot / PAGE_SLOTS));
+        let page = page.and_then(Option::as_ref);
+        let removed = page.map_or(0, |page| page[usize::from(slot % PAGE_SLOTS)]);
         removed.max(self.base) + 1
     }
 
@@ -44,7 +52,7 @@ impl Versions {
 
     /// The sum of all slots' floors: it rises whenever one of them does.
     pub(crate) fn floors(&self) -> u64 {
-        let above = self.removed.iter().map(|it| it.saturating_sub(self.base));
+        let above = self.known().map(|(_, it)| it.saturating_sub(self.base));
         above.fold(self.base.wrapping_mul(SLOT_COUNT.into()), u64::wrapping_add)
     }
 
@@ -56,11 +64,26 @@ impl Versions {
 
     /// Notes that a key of a slot was removed.
     pub(crate) fn removed(&mut self, slot: u16, version: u64) {
-        let slot = usize::from(slot);
-        if self.removed.len() <= slot {
-            self.removed.resize(slot + 1, 0);
+        if version == 0 {
+            return;
         }
-        self.removed[slot] = self.removed[slot].max(version);
+        let nth = usize::from(slot / PAGE_SLOTS);
+        if self.removed.len() <= nth {
+            self.removed.resize(nth + 1, None);
+        }
+        let page = self.removed[nth].get_or_insert_with(|| Box::new([0; _]));
+        let highest = &mut page[usize::from(slot % PAGE_SLOTS)];
+        *highest = version.max(*highest);
+    }
+
+    /// The slots from which keys were removed, in order, each with its highest removed version.
+    fn known(&self) -> impl Iterator<Item = (u16, u64)> {
+        let pages = (0..SLOT_COUNT)
+            .step_by(PAGE_SLOTS.into())
+            .zip(&self.removed);
+        let pages = pages.filter_map(|(first, page)| Some((first, page.as_deref()?)));
+        let slots = pages.flat_map(|(first, page)| (first..).zip(page.iter().copied()));
+        slots.filter(|(_, version)| *version > 0)
     }
 
     /// Notes that all keys were removed.
@@ -71,7 +94,7 @@ impl Versions {
 
     /// The highest version that is known of.
     pub(crate) fn highest(&self) -> u64 {
-        let removed = self.removed.iter().copied().max().unwrap_or(0);
+        let removed = self.known().map(|(_, version)| version).max().unwrap_or(0);
         self.peak.max(self.base).max(removed)
     }
 
@@ -81,12 +104,16 @@ impl Versions {
         let mut restored = backup.unwrap_or_default();
         restored.base += above;
         restored.peak = (restored.peak + above).max(peak).max(self.peak);
-        for version in &mut restored.removed {
+        for version in restored
+            .removed
+            .iter_mut()
+            .flatten()
+            .flat_map(|it| &mut **it)
+        {
             *version += if *version == 0 { 0 } else { above };
         }
         // Keys of the backup may have expired since it began to be restored.
-        for (slot, version) in self.removed.into_iter().enumerate() {
-            let slot = u16::try_from(slot).expect("slots are below SLOT_COUNT");
+        for (slot, version) in self.known() {
             restored.removed(slot, version);
         }
         restored
@@ -96,11 +123,10 @@ impl Versions {
     pub(crate) fn encode(&self, buf: &mut BytesMut) {
         put_number(buf, self.peak);
         put_number(buf, self.base);
-        let known = || self.removed.iter().enumerate().filter(|(_, it)| **it > 0);
-        put_number(buf, known().count() as u64);
-        for (slot, version) in known() {
-            buf.put_u16_le(u16::try_from(slot).expect("slots are below SLOT_COUNT"));
-            put_number(buf, *version);
+        put_number(buf, self.known().count() as u64);
+        for (slot, version) in self.known() {
+            buf.put_u16_le(slot);
+            put_number(buf, version);
         }
     }
 
@@ -124,5 +150,26 @@ impl Versions {
             versions.removed(slot, take_number(input, "a version")?);
         }
         Ok(versions)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_pages_with_a_floor_are_allocated() {
+        let mut versions = Versions::default();
+        for (slot, version) in [(SLOT_COUNT - 1, 7), (64, 3), (64, 2), (200, 0)] {
+            versions.removed(slot, version);
+        }
+        assert_eq!(versions.removed.iter().flatten().count(), 2);
+        let floors = [0, 63, 64, 65, 200, SLOT_COUNT - 1].map(|slot| versions.floor(slot));
+        assert_eq!(floors, [0, 0, 3, 0, 0, 7]);
+        assert_eq!((versions.floors(), versions.highest()), (10, 7));
+        let mut bytes = BytesMut::new();
+        versions.encode(&mut bytes);
+        assert_eq!(bytes[..], [0, 0, 2, 64, 0, 3, 0xff, 0x3f, 7]);
+        assert_eq!(Versions::decode(&mut &bytes[..]).unwrap(), versions);
     }
 }
