@@ -135,9 +135,13 @@ impl SlotSet {
 
     /// Appends the binary form: the number of runs, then first and last slot of each as u16.
     pub fn encode(&self, buf: &mut BytesMut) {
-        let ranges = self.ranges();
+        Self::encode_ranges(&self.ranges(), buf);
+    }
+
+    /// Appends the binary form of the set that has these [`Self::ranges`].
+    pub fn encode_ranges(ranges: &[(u16, u16)], buf: &mut BytesMut) {
         put_number(buf, ranges.len() as u64);
-        for (first, last) in ranges {
+        for &(first, last) in ranges {
             buf.put_u16_le(first);
             buf.put_u16_le(last);
         }

@@ -144,8 +144,8 @@ fn controller(handle: &Handle) -> Option<pb::Controller> {
 }
 
 fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration {
-    let ranges = |slots: Option<&SlotSet>| {
-        let ranges = slots.into_iter().flat_map(SlotSet::ranges);
+    let ranges = |slots: Option<&Vec<(u16, u16)>>| {
+        let ranges = slots.into_iter().flatten().copied();
         ranges
             .map(|(first, last)| pb::SlotRange {
                 first: first.into(),
@@ -153,7 +153,7 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
             })
             .collect()
     };
-    let (held, wanted) = (configuration.held_by_each(), configuration.wanted_of_each());
+    let (held, wanted) = (configuration.held_ranges(), configuration.wanted_ranges());
     let groups = configuration.groups.iter().map(|(id, group)| pb::Group {
         id: id.get(),
         nodes: group.nodes.iter().map(|node| node.get()).collect(),

@@ -22,7 +22,8 @@ use bytes::{Buf, BufMut, BytesMut};
 use kv_core::{DecodeError, SLOT_COUNT, SlotSet};
 use stdx::{GroupId, NodeId};
 
-use crate::configuration::{Configuration, Group, Handover, slots_of_each};
+use crate::configuration::{Configuration, Group, Handover};
+use crate::owners::Owners;
 use crate::sizing::Sizing;
 
 const VERSION: u8 = 1;
@@ -78,12 +79,11 @@ impl Configuration {
             }
         }
         buf.put_u32_le(count(self.groups.len()));
-        let sets = [&self.wanted, &self.held].map(|owners| slots_of_each(owners));
-        let none = SlotSet::default();
+        let owners = [self.wanted_ranges(), self.held_ranges()];
         for id in self.groups.keys() {
             buf.put_u64_le(id.get());
-            for sets in &sets {
-                sets.get(id).unwrap_or(&none).encode(buf);
+            for ranges in &owners {
+                SlotSet::encode_ranges(ranges.get(id).map_or(&[], Vec::as_slice), buf);
             }
         }
         buf.put_u32_le(count(self.handovers.len()));
@@ -184,13 +184,16 @@ impl Configuration {
 }
 
 /// The owners of all slots, provided that each has one.
-fn all_of(owners: Vec<Option<GroupId>>) -> Result<Vec<GroupId>, DecodeError> {
+fn all_of(owners: Vec<Option<GroupId>>) -> Result<Owners, DecodeError> {
     let known = owners.iter().flatten().count() as u64;
     let owners: Option<Vec<_>> = owners.into_iter().collect();
-    owners.ok_or(DecodeError::Unknown {
-        what: "number of slots with an owner",
-        value: known,
-    })
+    owners
+        .as_deref()
+        .map(Owners::new)
+        .ok_or(DecodeError::Unknown {
+            what: "number of slots with an owner",
+            value: known,
+        })
 }
 
 fn take_groups(input: &mut &[u8], more: u8) -> Result<BTreeMap<GroupId, Group>, DecodeError> {

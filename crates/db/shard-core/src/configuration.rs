@@ -8,6 +8,7 @@ use stdx::{GroupId, NodeId};
 
 use crate::balance::balanced;
 use crate::error::ChangeError;
+use crate::owners::Owners;
 use crate::sizing::Sizing;
 
 /// The group that stores the configurations. It has a replica on every node, owns no slots, and
@@ -109,9 +110,9 @@ pub struct Configuration {
     pub drained: BTreeSet<NodeId>,
     /// The replica counts of groups that have fewer for lack of nodes.
     pub(crate) replica_targets: BTreeMap<GroupId, usize>,
-    // Invariant of both: `SLOT_COUNT` entries, all of which are in `groups`.
-    pub(crate) wanted: Vec<GroupId>,
-    pub(crate) held: Vec<GroupId>,
+    // Invariant of both: all their groups are in `groups`.
+    pub(crate) wanted: Owners,
+    pub(crate) held: Owners,
 }
 
 impl Configuration {
@@ -119,6 +120,7 @@ impl Configuration {
     #[must_use]
     pub fn first(mut nodes: Vec<NodeId>) -> Self {
         nodes.sort_unstable();
+        let owners = Owners::new(&vec![HOME; usize::from(SLOT_COUNT)]);
         Self {
             number: 1,
             groups: BTreeMap::from([(HOME, Group::new(nodes))]),
@@ -129,45 +131,58 @@ impl Configuration {
             newcomers: BTreeSet::new(),
             drained: BTreeSet::new(),
             replica_targets: BTreeMap::new(),
-            wanted: vec![HOME; usize::from(SLOT_COUNT)],
-            held: vec![HOME; usize::from(SLOT_COUNT)],
+            wanted: owners.clone(),
+            held: owners,
         }
     }
 
     /// The group to which a slot is assigned.
     #[must_use]
     pub fn wanted(&self, slot: u16) -> GroupId {
-        self.wanted[usize::from(slot)]
+        self.wanted.of(slot)
     }
 
     /// The group that currently owns a slot.
+    #[inline]
     #[must_use]
     pub fn holder(&self, slot: u16) -> GroupId {
-        self.held[usize::from(slot)]
+        self.held.of(slot)
     }
 
     /// The slots that are assigned to a group.
     #[must_use]
     pub fn wanted_of(&self, group: GroupId) -> SlotSet {
-        slots_of(&self.wanted, group)
+        self.wanted.slots_of(group)
     }
 
     /// The slots that a group currently owns.
     #[must_use]
     pub fn held_by(&self, group: GroupId) -> SlotSet {
-        slots_of(&self.held, group)
+        self.held.slots_of(group)
     }
 
     /// The current slots of every group that owns any.
     #[must_use]
     pub fn held_by_each(&self) -> BTreeMap<GroupId, SlotSet> {
-        slots_of_each(&self.held)
+        self.held.slots_of_each()
     }
 
     /// The assigned slots of every group that is assigned any.
     #[must_use]
     pub fn wanted_of_each(&self) -> BTreeMap<GroupId, SlotSet> {
-        slots_of_each(&self.wanted)
+        self.wanted.slots_of_each()
+    }
+
+    /// The [`SlotSet::ranges`] of [`Self::held_by_each`], whose sets take 2 KiB per group.
+    #[must_use]
+    pub fn held_ranges(&self) -> BTreeMap<GroupId, Vec<(u16, u16)>> {
+        self.held.ranges_of_each()
+    }
+
+    /// The same for [`Self::wanted_of_each`].
+    #[must_use]
+    pub fn wanted_ranges(&self) -> BTreeMap<GroupId, Vec<(u16, u16)>> {
+        self.wanted.ranges_of_each()
     }
 
     /// Whether every slot is owned by its assigned group.
@@ -179,17 +194,16 @@ impl Configuration {
     /// The slots that must still migrate.
     #[must_use]
     pub fn unsettled(&self) -> SlotSet {
-        (0..SLOT_COUNT)
-            .filter(|&slot| self.wanted(slot) != self.holder(slot))
-            .collect()
+        let moves = self.held.differences(&self.wanted);
+        moves.flat_map(|(slots, ..)| slots).collect()
     }
 
     /// The number of slots that must still leave each group. Groups with none are omitted.
     #[must_use]
     pub fn leaving(&self) -> BTreeMap<GroupId, u64> {
         let mut leaving = BTreeMap::new();
-        for slot in self.unsettled().iter() {
-            *leaving.entry(self.holder(slot)).or_default() += 1;
+        for (slots, from, _) in self.held.differences(&self.wanted) {
+            *leaving.entry(from).or_default() += slots.len() as u64;
         }
         leaving
     }
@@ -197,17 +211,19 @@ impl Configuration {
     /// Whether any group but the first owns slots or takes part in a migration.
     #[must_use]
     pub fn is_spread(&self) -> bool {
-        let is_home = |group: &GroupId| *group == HOME;
+        let is_home = |group| group == HOME;
         !(self.handovers.is_empty()
-            && self.held.iter().all(is_home)
-            && self.wanted.iter().all(is_home))
+            && self.held.groups().all(is_home)
+            && self.wanted.groups().all(is_home))
     }
 
     /// Whether a group owns slots, is assigned some, or takes part in a migration.
     pub(crate) fn needs_nodes(&self, id: GroupId) -> bool {
         let takes_part = self.groups.get(&id).is_some_and(|it| it.takes_part);
         let mut handovers = self.handovers.iter();
-        takes_part || handovers.any(|it| it.from == id || it.to == id) || self.held.contains(&id)
+        takes_part
+            || handovers.any(|it| it.from == id || it.to == id)
+            || self.held.groups().any(|it| it == id)
     }
 
     /// The configuration after a node is removed: groups with a replica on it end. `None` if
@@ -371,9 +387,7 @@ impl Configuration {
     pub fn assign(&self, slots: &SlotSet, group: GroupId) -> Result<Self, ChangeError> {
         self.check(group)?;
         let mut next = self.next();
-        for slot in slots.iter() {
-            next.wanted[usize::from(slot)] = group;
-        }
+        next.wanted.set(slots.iter().map(|slot| (slot, group)));
         Ok(next)
     }
 
@@ -420,7 +434,8 @@ impl Configuration {
 
     fn spread(&mut self) {
         let groups: Vec<_> = self.taking_part().collect();
-        self.wanted = balanced(&self.wanted, &groups);
+        let owners: Vec<_> = self.wanted.iter().collect();
+        self.wanted = Owners::new(&balanced(&owners, &groups));
     }
 
     /// Starts migrating at most `count_max` slots of `from` to one of their assigned groups, and
@@ -431,16 +446,19 @@ impl Configuration {
         if self.is_settled() || self.passing(from).is_some() {
             return None;
         }
-        let leaves = |slot: &u16| self.holder(*slot) == from && self.wanted(*slot) != from;
-        let slots = || (0..SLOT_COUNT).filter(leaves);
-        let others: BTreeSet<_> = slots().map(|slot| self.wanted(slot)).collect();
+        let moves = || {
+            let moves = self.held.differences(&self.wanted);
+            moves.filter(|(_, source, _)| *source == from)
+        };
+        let others: BTreeSet<_> = moves().map(|(.., target)| target).collect();
         // Targets take turns, so that one that is down does not block the others.
         let turn = self.last_handover % (others.len() as u64).max(1);
         let to = others.into_iter().nth(usize::try_from(turn).ok()?)?;
         let handover = Handover {
             id: self.last_handover + 1,
-            slots: slots()
-                .filter(|&slot| self.wanted(slot) == to)
+            slots: moves()
+                .filter(|(.., target)| *target == to)
+                .flat_map(|(slots, ..)| slots)
                 .take(count_max)
                 .collect(),
             from,
@@ -476,9 +494,8 @@ impl Configuration {
     pub fn end_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
         let ended = next.take_handover(id)?;
-        for slot in ended.slots.iter() {
-            next.held[usize::from(slot)] = ended.to;
-        }
+        next.held
+            .set(ended.slots.iter().map(|slot| (slot, ended.to)));
         Some(next)
     }
 
@@ -544,24 +561,4 @@ impl Configuration {
         next.wanted = next.expected().unwrap_or_else(|| next.clone()).held;
         Some(next)
     }
-}
-
-/// The slots of each owner, in one pass.
-pub(crate) fn slots_of_each(owners: &[GroupId]) -> BTreeMap<GroupId, SlotSet> {
-    let mut sets: BTreeMap<GroupId, SlotSet> = BTreeMap::new();
-    let mut slots = 0..SLOT_COUNT;
-    for run in owners.chunk_by(|one, next| one == next) {
-        let set = sets.entry(run[0]).or_default();
-        slots
-            .by_ref()
-            .take(run.len())
-            .for_each(|slot| set.insert(slot));
-    }
-    sets
-}
-
-fn slots_of(owners: &[GroupId], group: GroupId) -> SlotSet {
-    (0..SLOT_COUNT)
-        .filter(|&slot| owners[usize::from(slot)] == group)
-        .collect()
 }

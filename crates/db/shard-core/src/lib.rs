@@ -29,6 +29,7 @@ mod known;
 mod lead;
 mod load;
 mod migration;
+mod owners;
 mod places;
 mod progress;
 mod records;

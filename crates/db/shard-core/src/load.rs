@@ -233,6 +233,7 @@ impl Configuration {
         let mut slots: Vec<u16> = (0..SLOT_COUNT).collect();
         slots.retain(|slot| loads[usize::from(*slot)] > least);
         slots.sort_by_key(|slot| core::cmp::Reverse((loads[usize::from(*slot)], *slot)));
+        let mut moves = Vec::new();
         for slot in slots {
             let (from, load) = (self.wanted(slot), loads[usize::from(slot)]);
             let given = carried.get(&from).copied().unwrap_or(0);
@@ -242,9 +243,10 @@ impl Configuration {
                 continue;
             };
             *has += load;
-            self.wanted[usize::from(slot)] = *to;
+            moves.push((slot, *to));
             carried.insert(from, given - load);
         }
+        self.wanted.set(moves);
     }
 
     /// Gives equal weight to a group's slots that are cold compared with `part`: their differences
@@ -254,13 +256,13 @@ impl Configuration {
         let mut plain: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
         for (group, load) in self.wanted.iter().zip(&*loads) {
             if is_plain(*load) {
-                let (sum, count) = plain.entry(*group).or_default();
+                let (sum, count) = plain.entry(group).or_default();
                 (*sum, *count) = (*sum + load, *count + 1);
             }
         }
         for (group, load) in self.wanted.iter().zip(loads) {
             if is_plain(*load) {
-                let (sum, count) = plain[group];
+                let (sum, count) = plain[&group];
                 *load = sum / count;
             }
         }

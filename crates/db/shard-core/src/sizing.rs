@@ -237,14 +237,16 @@ impl Configuration {
         let mut carried = self.carried(weights)?;
         carried.remove(&leaves)?;
         let fair = weights.iter().sum::<u64>() / carried.len() as u64;
+        let mut moves = Vec::new();
         // Fill one group after the other, to keep slots contiguous.
         for slot in self.wanted_of(leaves).iter() {
             let has_room = carried.iter().find(|(_, has)| **has < fair);
             let least = || carried.iter().min_by_key(|(_, has)| **has);
             let to = *has_room.or_else(least)?.0;
             *carried.get_mut(&to)? += weights[usize::from(slot)];
-            next.wanted[usize::from(slot)] = to;
+            moves.push((slot, to));
         }
+        next.wanted.set(moves);
         Some(next)
     }
 }

@@ -68,9 +68,12 @@ impl Monitor {
             return Health { degraded };
         };
         let configuration = &known.configuration;
-        let held = configuration.held_by_each();
+        let held = configuration.held_ranges();
         let degraded = with_data(configuration).into_iter().filter_map(|id| {
-            let slots = held.get(&id).map_or(0, kv_core::SlotSet::len);
+            let slots = held.get(&id).into_iter().flatten();
+            let slots = slots
+                .map(|(first, last)| usize::from(last - first) + 1)
+                .sum();
             // The home group's replicas are the cluster's voters, which only an operator changes.
             let group = configuration.groups.get(&id).filter(|_| id != HOME_GROUP);
             let placement = group.map(|group| {

@@ -38,7 +38,7 @@ impl Router for Across<'_> {
         }
         let mut batch = Batch::new();
         batch.push(command);
-        let groups = before.configuration.held_by_each().into_keys();
+        let groups = before.configuration.held_ranges().into_keys();
         let batches = groups.map(|group| (group, (batch.clone(), Vec::new())));
         let scattered = async {
             let mut pieces = Vec::new();

@@ -155,7 +155,7 @@ fn has_everything(view: &ReadView<'_>) -> bool {
 
 /// The groups that have slots or are about to get some, and the home group, which is the first.
 pub(super) fn with_data(configuration: &Configuration) -> Vec<GroupId> {
-    let mut groups: BTreeSet<_> = configuration.held_by_each().into_keys().collect();
+    let mut groups: BTreeSet<_> = configuration.held_ranges().into_keys().collect();
     groups.extend(configuration.handovers.iter().map(|it| it.to));
     groups.insert(HOME_GROUP);
     groups.into_iter().collect()

@@ -133,7 +133,7 @@ impl Monitor {
         let has_listener = |node: &NodeId| places.iter().any(|place| place.node == *node);
         let mut groups = BTreeMap::new();
         let mut runs = Vec::new();
-        for (id, held) in &configuration.held_by_each() {
+        for (id, held) in &configuration.held_ranges() {
             let Some(group) = configuration.groups.get(id) else {
                 continue;
             };
@@ -141,8 +141,7 @@ impl Monitor {
             let mut nodes: Vec<_> = group.hosts().filter(has_listener).collect();
             nodes.sort_by_key(|node| (Some(*node) != leader, *node));
             groups.insert(*id, nodes);
-            let ranges = held.ranges().into_iter();
-            runs.extend(ranges.map(|(first, last)| (first, last, *id)));
+            runs.extend(held.iter().map(|&(first, last)| (first, last, *id)));
         }
         runs.sort_unstable();
         Some(Topology {
