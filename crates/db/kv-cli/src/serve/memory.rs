@@ -43,7 +43,8 @@ pub(super) async fn start_small<T>(start: impl Future<Output = T>) -> T {
     start.await
 }
 
-/// Runs forever. `applied_bytes` counts those of the node's log entries.
+/// Runs forever. `applied_bytes` counts those of the log entries with data. Configurations must
+/// not count: adding a thousand groups writes 200 MB of them, and leaves the heap mostly empty.
 pub(super) async fn manage(applied_bytes: impl Fn() -> u64) {
     let (mut bursts, mut ticks) = (Bursts::NONE, interval(INTERVAL));
     allocator::allow_huge_pages(false);

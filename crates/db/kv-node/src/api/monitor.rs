@@ -452,12 +452,9 @@ impl Monitor {
         self.home.transport.has_lost_data(node)
     }
 
-    /// Bytes of log entries that all groups here have applied since the node started.
+    /// Bytes of log entries that the groups with data have applied here since the node started.
     #[must_use]
     pub fn applied_bytes(&self) -> u64 {
-        let replicas = self.home.node().replicas.all().into_iter();
-        replicas
-            .map(|it| it.applied_bytes.load(Ordering::Relaxed))
-            .sum()
+        self.home.node().applied_bytes.load(Ordering::Relaxed)
     }
 }

@@ -237,9 +237,11 @@ pub(crate) fn apply(group: &mut Group, committed: Committed) -> Result<(), Engin
     });
     group.apply(committed, clock::now)?;
     let replica = &group.host.replica;
-    replica
-        .applied_bytes
-        .store(group.applied_bytes(), Ordering::Relaxed);
+    let total = group.applied_bytes();
+    let bytes = total - replica.applied_bytes.swap(total, Ordering::Relaxed);
+    if group.id != CONTROLLER {
+        (replica.node.applied_bytes).fetch_add(bytes, Ordering::Relaxed);
+    }
     group.host.tell_system();
     let metrics = &replica.node.metrics;
     metrics.applied.increment(count as u64);

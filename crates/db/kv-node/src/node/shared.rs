@@ -1,6 +1,6 @@
 //! The state that all groups, threads and connections of a node share.
 
-use core::sync::atomic::AtomicBool;
+use core::sync::atomic::{AtomicBool, AtomicU64};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) guests: Option<Guests>,
     /// Whether no write is taken at the moment for want of space.
     pub(crate) full_disk: FullDisk,
+    /// See [`crate::api::monitor::Monitor::applied_bytes`].
+    pub(crate) applied_bytes: AtomicU64,
     pub(crate) shutting_down: AtomicBool,
     /// Everything stops where it is.
     pub(crate) halted: AtomicBool,

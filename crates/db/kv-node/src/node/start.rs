@@ -1,6 +1,6 @@
 //! Starting a node: directory, identity, port, recovery, threads.
 
-use core::sync::atomic::AtomicBool;
+use core::sync::atomic::{AtomicBool, AtomicU64};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -428,6 +428,7 @@ fn share(
         activity: Activity::default(),
         metrics: Metrics::new(),
         full_disk: FullDisk::default(),
+        applied_bytes: AtomicU64::new(0),
         shutting_down: AtomicBool::new(false),
         halted: AtomicBool::new(false),
         damaged: AtomicBool::new(false),

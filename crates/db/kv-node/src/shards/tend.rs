@@ -115,13 +115,14 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
         // Nothing is left half done in a group that doesn't wake up first.
         let mut looks_again = true;
         if role.serves {
-            if let Err(error) = sealed.look(&handle).await {
+            // Boxed: these futures would take 16 KiB in the task of every idle replica.
+            if let Err(error) = Box::pin(sealed.look(&handle)).await {
                 tracing::debug!("{group}: {}", describe(&error));
             }
-            match lead_once(&handle, &home).await {
+            match Box::pin(lead_once(&handle, &home)).await {
                 Ok(true) => continue,
                 Ok(false) => {
-                    let is_waiting = succession.look(&handle).await;
+                    let is_waiting = Box::pin(succession.look(&handle)).await;
                     looks_again = is_waiting || !role.dozes || !is_at_rest(&handle);
                 }
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
@@ -130,7 +131,7 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
         if group == HOME_GROUP {
             handle.node().shards.come_together(&handle.view());
             if handle.is_sharded()
-                && let Err(error) = handle.declare_resp_address().await
+                && let Err(error) = Box::pin(handle.declare_resp_address()).await
             {
                 tracing::debug!("cannot record this node's RESP address: {error}");
             }
