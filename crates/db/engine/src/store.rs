@@ -599,6 +599,10 @@ impl Table for Store {
         Ok(Some(meta.version))
     }
 
+    fn prefetch(&self, keys: &[Located<'_>]) {
+        self.slots.warm(keys.iter().map(Located::place));
+    }
+
     fn remove_slots(&mut self, slots: &SlotSet, count_max: usize) -> Result<usize, EngineError> {
         self.empty(slots, count_max)
     }

@@ -555,6 +555,10 @@ impl<T: Table> Table for Recorded<'_, T> {
         Ok(removed)
     }
 
+    fn prefetch(&self, keys: &[Self::Key<'_>]) {
+        self.table.prefetch(keys);
+    }
+
     /// They are elsewhere, which is no change of these keys; or everything was removed.
     fn remove_slots(&mut self, slots: &SlotSet, count_max: usize) -> Result<usize, Self::Error> {
         self.changes.touch_all(slots);

@@ -170,6 +170,9 @@ pub trait Table {
     /// When the storage can't be read or written.
     fn remove(&mut self, key: Self::Key<'_>) -> Result<Option<u64>, Self::Error>;
 
+    /// Announces that these keys are about to be used, so that their cache misses can overlap.
+    fn prefetch(&self, _keys: &[Self::Key<'_>]) {}
+
     /// Removes up to `count_max` records of some slots, answers among them; how many it removed. Less than
     /// `count_max` means that none is left. Which ones go must depend on the keys alone.
     ///

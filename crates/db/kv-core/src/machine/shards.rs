@@ -35,6 +35,9 @@ use crate::wire::{
 /// Records dropped at once when everything in some slots is cleared.
 const CLEAR_CHUNK: usize = 4_096;
 
+/// The most keys that are prefetched together: they must stay in the CPU cache until they are used.
+const PREFETCHED_MAX: usize = 1_024;
+
 /// A group that doesn't have all slots, or holds keys.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Shards {
@@ -552,16 +555,25 @@ impl StateMachine {
         mut records: &[u8],
     ) -> Result<(), T::Error> {
         let here_ms = self.time.now_ms();
-        while let Some((key, stored)) = take_record(&mut records) {
-            let (old, value) = split_value(stored).expect("checked when it was decoded");
-            let expires_ms = match old.expires_ms {
-                0 => 0,
-                at_ms => here_ms + at_ms.saturating_sub(now_ms).max(1),
-            };
-            if let Some(versions) = &mut self.versions {
-                versions.reached(old.version);
+        loop {
+            let next = core::iter::from_fn(|| take_record(&mut records)).take(PREFETCHED_MAX);
+            let next = next.map(|(key, stored)| (table.key(key), stored));
+            let (keys, stored): (Vec<_>, Vec<_>) = next.unzip();
+            if keys.is_empty() {
+                break;
             }
-            table.put(table.key(key), Meta { expires_ms, ..old }, value)?;
+            table.prefetch(&keys);
+            for (key, stored) in keys.into_iter().zip(stored) {
+                let (old, value) = split_value(stored).expect("checked when it was decoded");
+                let expires_ms = match old.expires_ms {
+                    0 => 0,
+                    at_ms => here_ms + at_ms.saturating_sub(now_ms).max(1),
+                };
+                if let Some(versions) = &mut self.versions {
+                    versions.reached(old.version);
+                }
+                table.put(key, Meta { expires_ms, ..old }, value)?;
+            }
         }
         Ok(())
     }

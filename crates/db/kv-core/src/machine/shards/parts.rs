@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::slot_lock::{Scoped, SlotLock};
-use super::{Held, Shards, for_each_unlocked_key};
+use super::{Held, PREFETCHED_MAX, Shards, for_each_key, for_each_unlocked_key};
 use crate::codec::shards::{put_intent, take_intent};
 use crate::codec::transaction::put_transaction;
 use crate::command::Command;
@@ -187,6 +187,11 @@ impl StateMachine {
             then: commands,
             ..Transaction::default()
         };
+        let mut keys = Vec::new();
+        for_each_key(&run, |key| {
+            keys.extend((keys.len() < PREFETCHED_MAX).then(|| table.key(key)));
+        });
+        table.prefetch(&keys);
         // Every replica keeps the answer.
         let mut reply = match &lock {
             Some(lock) => self.run_scoped(table, &run, lock)?,
