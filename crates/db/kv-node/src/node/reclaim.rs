@@ -24,8 +24,11 @@ const FREED_PART: u64 = 4;
 /// Bytes of a record on disk beside its key and value, rounded up.
 const RECORD_OVERHEAD_BYTES: u64 = 32;
 
-/// Lets a burst of deletes finish first.
+/// Lets a burst of deletes, such as a slot migration, finish first: a compaction waits until the
+/// data has not shrunk by [`BURST_BYTES_MIN`] for this long, but [`DELAY_MAX`] at most.
 const DELAY: Duration = Duration::from_secs(2);
+const DELAY_MAX: Duration = Duration::from_secs(30);
+const BURST_BYTES_MIN: u64 = 1 << 20;
 
 /// The pause after a compaction that failed or was postponed.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
@@ -35,7 +38,17 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 struct Schedule {
     /// The largest size of the data since the last compaction.
     peak_bytes: u64,
-    due: Option<Instant>,
+    due: Option<Due>,
+}
+
+/// When a compaction starts.
+#[derive(Debug)]
+struct Due {
+    at: Instant,
+    /// The size of the data when `at` was set.
+    bytes: u64,
+    /// Further deletes postpone it until this time at most.
+    latest: Instant,
 }
 
 impl Schedule {
@@ -57,7 +70,12 @@ impl Schedule {
             self.due = None;
             return false;
         }
-        now >= *self.due.get_or_insert_with(|| now + DELAY)
+        let (at, latest) = (now + DELAY, now + DELAY_MAX);
+        let due = self.due.get_or_insert(Due { at, bytes, latest });
+        if bytes + BURST_BYTES_MIN <= due.bytes {
+            (due.at, due.bytes) = (at.clamp(due.at, due.latest), bytes);
+        }
+        now >= due.at
     }
 
     /// A compaction that began with so much data has ended.
@@ -65,7 +83,8 @@ impl Schedule {
         if is_done {
             (self.peak_bytes, self.due) = (bytes, None);
         } else {
-            self.due = Some(now + RETRY_PAUSE);
+            let (at, latest) = (now + RETRY_PAUSE, now + RETRY_PAUSE);
+            self.due = Some(Due { at, bytes, latest });
         }
     }
 }
@@ -174,6 +193,18 @@ mod tests {
         schedule.ended(at(64), 300 << 20, true);
         assert!(!schedule.is_due(at(70), &stats(300, 300)));
         assert!(!schedule.is_due(at(80), &stats(300, 300)));
+    }
+
+    #[test]
+    fn a_burst_of_deletes_postpones_the_compaction_within_a_limit() {
+        for (burst_seconds, expected) in [(0, 2), (10, 12), (100, 30)] {
+            let (start, mut schedule) = (Instant::now(), Schedule::new(&stats(0, 3_000)));
+            let due = (0..100).find(|second| {
+                let shrunk = stats(2_000 - 10 * second.min(&burst_seconds), 3_000);
+                schedule.is_due(start + Duration::from_secs(*second), &shrunk)
+            });
+            assert_eq!(due, Some(expected));
+        }
     }
 
     #[test]
