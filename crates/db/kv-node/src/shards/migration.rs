@@ -20,7 +20,7 @@ use crate::shards::migration_source::MigrationSource;
 use crate::shards::pace::Pace;
 
 /// Bytes of records that changed meanwhile, in one entry of the other group.
-const PIECE_BYTES: usize = 64 << 10;
+const PIECE_BYTES: usize = 128 << 10;
 
 /// The pause before slots are frozen of which some keys are held, or opened that are still being dropped.
 const HELD_PAUSE: Duration = Duration::from_millis(4);
@@ -135,7 +135,9 @@ impl Hands for Hand<'_> {
                 };
                 slowest = slowest.max(Some(took));
             }
-            pace.rest(slowest).await;
+            if let Some(took) = slowest {
+                pace.rest(took).await;
+            }
         }
         while let Some(sent) = sending.join_next().await {
             if let (false, _) = heard(sent)? {

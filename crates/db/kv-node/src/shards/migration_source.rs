@@ -85,7 +85,7 @@ impl Leader for MigrationSource<'_> {
         loop {
             let (began, count_max) = (Instant::now(), pace.stride().dropped);
             match self.shift(id, ShiftStep::Drop { count_max }).await? {
-                Reply::Integer(_) => pace.rest(Some(began.elapsed())).await,
+                Reply::Integer(_) => pace.rest(began.elapsed()).await,
                 _ => return Ok(()),
             }
         }

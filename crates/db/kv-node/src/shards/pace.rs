@@ -18,8 +18,8 @@ const USUAL: Duration = Duration::from_millis(10);
 /// The longest pause: slots arrive some day, however busy all are.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// The least pause between two entries while there are clients.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// Clients are assumed for this long at the start, which is enough to see a request under load.
+const COMPANY_ASSUMED: Duration = Duration::from_millis(4);
 
 /// For so long after a request, more are expected.
 const COMPANY_STAYS: Duration = Duration::from_millis(50);
@@ -36,11 +36,13 @@ pub(super) struct Stride {
 }
 
 impl Stride {
-    /// Less than a millisecond of a Raft thread.
+    /// About a millisecond of a Raft thread. With so few entries in flight, the rate falls as the
+    /// commit latency rises. Records must be dropped as fast as they are copied, because the next
+    /// slots wait for that.
     const SHORT: Self = Self {
-        bytes: 32 << 10,
-        pieces: 8,
-        dropped: 384,
+        bytes: 128 << 10,
+        pieces: 2,
+        dropped: 2_560,
     };
     /// Batches of twice this size cost more CPU time.
     const LONG: Self = Self {
@@ -76,8 +78,7 @@ impl<'h> Pace<'h> {
             handle,
             turn: handle.node().shards.requests.turn(),
             revision: handle.replica.engine.history().next(),
-            // As long as it takes to see some.
-            company_until: Instant::now() + 2 * PAUSE_MIN,
+            company_until: Instant::now() + COMPANY_ASSUMED,
             added: Added::default(),
         }
     }
@@ -116,11 +117,11 @@ impl<'h> Pace<'h> {
         }
     }
 
-    /// Leaves the nodes to clients for a moment, if there are any. The last entry `took` so long, if it has ended.
-    pub(super) async fn rest(&mut self, took: Option<Duration>) {
-        if self.has_company() {
-            let added = took.map(|took| self.added.pause_after(took));
-            sleep(added.unwrap_or_default().max(PAUSE_MIN)).await;
+    /// Pauses if there are clients and the last entry, which `took` so long, was delayed.
+    pub(super) async fn rest(&mut self, took: Duration) {
+        let pause = self.added.pause_after(took);
+        if !pause.is_zero() && self.has_company() {
+            sleep(pause).await;
         }
     }
 }
