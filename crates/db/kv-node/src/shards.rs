@@ -24,7 +24,7 @@ mod backoff;
 mod barrier;
 mod batching;
 mod change;
-mod cleanup;
+pub(crate) mod cleanup;
 mod controller;
 mod controller_sync;
 mod error;

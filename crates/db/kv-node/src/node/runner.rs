@@ -23,6 +23,7 @@ use crate::node::replica::Replica;
 use crate::node::shared::{Shared, ShutdownMode};
 use crate::node::status::Role;
 use crate::node::{fetcher, repair};
+use crate::shards::cleanup;
 use crate::snapshot;
 use crate::transport::Transport;
 
@@ -115,6 +116,10 @@ impl Runner {
     pub(crate) async fn shut_down(self: Arc<Self>, mode: ShutdownMode) {
         let limit = self.home.node.config.shutdown_timeout;
         self.home.node.leave_roster();
+        let home = ReplicaHandle {
+            replica: Arc::clone(&self.home),
+            transport: self.transport.clone(),
+        };
         match mode {
             // A leadership transfer that takes longer than an election gains nothing.
             ShutdownMode::TransferLeadership => {
@@ -135,6 +140,7 @@ impl Runner {
             }
             ShutdownMode::Together => {}
         }
+        cleanup::flush(&home).await;
         self.home.node.shutting_down.store(true, Ordering::Release);
         self.home.node.inbox.control(Control::Stop);
         let running = self.running.lock().take();

@@ -1,18 +1,22 @@
 //! Group commit for cross-shard `MSET`s: those that arrive during one transaction share the next.
 //!
-//! A transaction costs two requests and two records in each of its groups, whatever its size. See
+//! A transaction costs two entries and two records in each of its groups, whatever its size. See
 //! [`shard_core::route_shared`].
+//!
+//! All `MSET`s whose groups are *responsive* share one transaction. A distant or failed group must
+//! not delay the clients of other groups, so its `MSET`s share only with those on the same groups.
 
 use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::Batch;
+use kv_core::{Batch, Reply};
 use shard_core::{route_shared, shareable_groups};
 use stdx::GroupId;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::parts::Across;
-use super::queues::{Outcome, Queue};
+use super::queues::{Outcome, Queue, Request};
 use crate::error::ExecuteError;
 use crate::node::handle::ReplicaHandle;
 
@@ -20,8 +24,16 @@ use crate::node::handle::ReplicaHandle;
 /// conflicts more often.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The longest wait for the previous transaction. With distant nodes, several must be in flight.
-const WAIT_MAX: Duration = Duration::from_millis(4);
+/// A group is responsive if its last shared transaction committed within this time. It is also the
+/// longest wait for the previous transaction.
+const RESPONSE_MAX: Duration = Duration::from_millis(20);
+
+/// The interval of transactions on other groups. With distant nodes, several must be in flight.
+const INTERVAL: Duration = Duration::from_millis(4);
+
+/// The longest wait for the next requests of the clients that a transaction has answered. Without
+/// it, they would split into two sets that take turns, and need twice the entries.
+const WINDOW_MAX: Duration = Duration::from_millis(1);
 
 impl ReplicaHandle {
     /// Runs a batch in a shared transaction. `None` if it did not run, and must be routed.
@@ -30,71 +42,146 @@ impl ReplicaHandle {
         let groups = shareable_groups(batch, &shards.known()?.configuration)?;
         let (caller, outcome) = oneshot::channel();
         let is_first = {
-            let mut queues = shards.queues.transactions.lock();
-            let queued = queues.get(&groups).map(|queue| queue.bytes);
-            let bytes = queued.unwrap_or(0) + batch.bytes().len();
+            let mut queue = shards.queues.transactions.lock();
+            let bytes = queue.as_ref().map_or(0, |it| it.bytes) + batch.bytes().len();
             if bytes > BYTES_MAX {
                 return None;
             }
-            let queue = queues.entry(groups.clone()).or_default();
-            queue.batches.push(batch.clone());
-            queue.callers.push(caller);
+            let is_first = queue.is_none();
+            let queue = queue.get_or_insert_default();
+            queue.requests.push(Request {
+                batch: batch.clone(),
+                groups,
+                caller,
+            });
             queue.bytes = bytes;
-            queued.is_none()
+            let count = queue.requests.len();
+            queue.window.take_if(|(expected, _)| count >= *expected);
+            is_first
         };
         if is_first {
-            let (handle, groups) = (self.clone(), Some(groups));
-            self.transport.spawn(Drain { handle, groups }.run());
+            let (handle, has_queue) = (self.clone(), true);
+            self.transport.spawn(Drain { handle, has_queue }.run());
         }
         // The node has stopped, perhaps with the transaction in flight.
         outcome.await.unwrap_or(Some(Err(ExecuteError::Unknown)))
     }
 }
 
-/// The task that runs the transactions of one queue.
+/// The task that turns the queue into transactions.
 struct Drain {
     handle: ReplicaHandle,
-    /// `None` once the queue is removed.
-    groups: Option<Vec<GroupId>>,
+    /// False once it has removed the queue. A new one belongs to another task.
+    has_queue: bool,
 }
 
 impl Drain {
     async fn run(mut self) {
-        while let Some(queue) = self.take() {
-            let mut transaction = Box::pin(run(self.handle.clone(), queue));
-            if timeout(WAIT_MAX, &mut transaction).await.is_err() {
-                self.handle.transport.spawn(transaction);
+        while let Some(requests) = self.take() {
+            let (together, apart) = self.partition(requests);
+            for requests in apart.into_values() {
+                let started = start(self.handle.clone(), requests);
+                self.handle.transport.spawn(async move {
+                    if let Some(ended) = started.await {
+                        ended.reply();
+                    }
+                });
+            }
+            if together.is_empty() {
+                sleep(INTERVAL).await;
+            } else if let Some(ended) = start(self.handle.clone(), together).await {
+                let window = self.open_window(ended.callers.len());
+                ended.reply();
+                let _closed_or_timed_out = timeout(WINDOW_MAX, window).await;
             }
         }
     }
 
     /// Empties the queue, or removes it if it is empty.
-    fn take(&mut self) -> Option<Queue> {
-        let mut queues = self.handle.node().shards.queues.transactions.lock();
-        let queue = core::mem::take(queues.get_mut(self.groups.as_ref()?)?);
-        if queue.batches.is_empty() {
-            queues.remove(&self.groups.take()?);
-            return None;
+    fn take(&mut self) -> Option<Vec<Request>> {
+        let mut queue = self.handle.node().shards.queues.transactions.lock();
+        let requests = queue.take_if(|_| self.has_queue)?.requests;
+        self.has_queue = !requests.is_empty();
+        *queue = self.has_queue.then(Queue::default);
+        self.has_queue.then_some(requests)
+    }
+
+    /// The requests whose groups are all responsive, and the others by their groups.
+    fn partition(
+        &self,
+        mut requests: Vec<Request>,
+    ) -> (Vec<Request>, BTreeMap<Vec<GroupId>, Vec<Request>>) {
+        let responsive = self.handle.node().shards.queues.responsive.lock();
+        let is_slow = |it: &mut Request| !it.groups.iter().all(|it| responsive.contains(it));
+        let mut apart = BTreeMap::<_, Vec<_>>::new();
+        for request in requests.extract_if(.., is_slow) {
+            let others = apart.entry(request.groups.clone()).or_default();
+            others.push(request);
         }
-        Some(queue)
+        (requests, apart)
+    }
+
+    /// Returns a channel that closes once this many more requests are queued.
+    fn open_window(&self, count: usize) -> oneshot::Receiver<()> {
+        let (sender, window) = oneshot::channel();
+        if let Some(queue) = &mut *self.handle.node().shards.queues.transactions.lock() {
+            queue.window = Some((queue.requests.len() + count, sender));
+        }
+        window
     }
 }
 
 impl Drop for Drain {
     /// The task is cancelled when the node stops. Its callers must not wait forever.
     fn drop(&mut self) {
-        while let Some(queue) = self.take() {
-            queue.callers.into_iter().for_each(|it| drop(it.send(None)));
+        while let Some(requests) = self.take() {
+            for request in requests {
+                drop(request.caller.send(None));
+            }
         }
     }
 }
 
-async fn run(handle: ReplicaHandle, queue: Queue) {
-    let outcome = route_shared(&Across(&handle), &queue.batches).await;
-    let mut outcome = outcome.map(|replies| replies.unwrap_or_default().into_iter());
-    for caller in queue.callers {
-        let replies = outcome.as_mut().map(Iterator::next).map_err(|it| *it);
-        // The caller may have given up.
-        drop(caller.send(replies.transpose()));
+/// A transaction whose callers wait for its outcome.
+struct Ended {
+    callers: Vec<oneshot::Sender<Outcome>>,
+    outcome: Result<Option<Vec<Vec<Reply>>>, ExecuteError>,
+}
+
+impl Ended {
+    fn reply(self) {
+        let mut outcome = self.outcome.map(|it| it.unwrap_or_default().into_iter());
+        for caller in self.callers {
+            let replies = outcome.as_mut().map(Iterator::next).map_err(|it| *it);
+            // The caller may have given up.
+            drop(caller.send(replies.transpose()));
+        }
     }
+}
+
+/// Runs a transaction, and notes whether its groups are responsive. After [`RESPONSE_MAX`], another
+/// task completes it and replies.
+async fn start(handle: ReplicaHandle, requests: Vec<Request>) -> Option<Ended> {
+    let (mut batches, mut callers, mut groups) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for request in requests {
+        batches.push(request.batch);
+        callers.push(request.caller);
+        groups.extend(request.groups);
+    }
+    let coordinator = handle.clone();
+    let mut transaction = Box::pin(async move {
+        let outcome = route_shared(&Across(&coordinator), &batches).await;
+        Ended { callers, outcome }
+    });
+    let ended = timeout(RESPONSE_MAX, &mut transaction).await.ok();
+    if ended.is_none() {
+        let rest = async move { transaction.await.reply() };
+        handle.transport.spawn(rest);
+    }
+    let mut responsive = handle.node().shards.queues.responsive.lock();
+    match ended.as_ref().map(|it| &it.outcome) {
+        Some(Ok(Some(_))) => responsive.extend(groups),
+        _ => responsive.retain(|group| !groups.contains(group)),
+    }
+    ended
 }

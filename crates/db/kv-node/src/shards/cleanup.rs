@@ -8,16 +8,21 @@ use std::collections::BTreeMap;
 use kv_core::Batch;
 use shard_core::{Coordinator as _, is_moving};
 use stdx::GroupId;
-use tokio::time::sleep;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use super::parts::Across;
 use crate::node::handle::ReplicaHandle;
 
-/// How long commands accumulate. If the node stops meanwhile, their records stay until they expire.
-const DELAY: Duration = Duration::from_millis(20);
+/// How long commands accumulate. If the node crashes meanwhile, their records stay until they
+/// expire.
+const DELAY: Duration = Duration::from_millis(100);
 
 /// The most commands that wait. Further ones are sent at once.
 const COMMANDS_MAX: usize = 4_096;
+
+/// The longest time by which deletions delay a shutdown: the other nodes may be stopping too.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends an idempotent command to the group that serves a slot, soon.
 pub(super) fn defer(handle: &ReplicaHandle, slot: u16, command: Batch) {
@@ -29,23 +34,37 @@ pub(super) fn defer(handle: &ReplicaHandle, slot: u16, command: Batch) {
     waiting.push((slot, command));
     if waiting.len() == 1 {
         drop(waiting);
-        handle.transport.spawn(send_all(handle.clone()));
+        let sender = handle.clone();
+        handle.transport.spawn(async move {
+            sleep(DELAY).await;
+            send_all(&sender).await;
+        });
     }
 }
 
-async fn send_all(handle: ReplicaHandle) {
-    sleep(DELAY).await;
-    let waiting = core::mem::take(&mut *handle.node().shards.queues.cleanup.lock());
+/// Sends the waiting commands now, and waits for those in flight. Called when the node shuts down.
+pub(crate) async fn flush(handle: &ReplicaHandle) {
+    let flushed = async {
+        send_all(handle).await;
+        drop(handle.node().shards.queues.cleanup_in_flight.write().await);
+    };
+    if timeout(FLUSH_TIMEOUT, flushed).await.is_err() {
+        tracing::info!("some decision records were not deleted, and stay until they expire");
+    }
+}
+
+async fn send_all(handle: &ReplicaHandle) {
+    let queues = &handle.node().shards.queues;
+    let _in_flight = queues.cleanup_in_flight.read().await;
+    let waiting = core::mem::take(&mut *queues.cleanup.lock());
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (slot, command) in waiting {
-        let group = Across(&handle).holder(slot, 0);
+        let group = Across(handle).holder(slot, 0);
         groups.entry(group).or_default().push((slot, command));
     }
-    for (group, commands) in groups {
-        handle
-            .transport
-            .spawn(send(handle.clone(), group, commands));
-    }
+    let groups = groups.into_iter();
+    let sent = groups.map(|(group, commands)| send(handle.clone(), group, commands));
+    sent.collect::<JoinSet<()>>().join_all().await;
 }
 
 async fn send(handle: ReplicaHandle, group: GroupId, commands: Vec<(u16, Batch)>) {

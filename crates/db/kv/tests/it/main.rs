@@ -38,6 +38,7 @@ mod resp_reads;
 mod resp_transcript;
 mod security;
 mod shard_backups;
+mod shard_batching;
 mod shard_controller;
 mod shard_parts;
 mod shard_progress;

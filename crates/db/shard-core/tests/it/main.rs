@@ -12,4 +12,5 @@ mod places;
 mod progress;
 mod replacement;
 mod router;
+mod shared;
 mod sizing;

@@ -1,0 +1,118 @@
+//! Cross-shard `MSET`s share transactions, and their decision records are deleted.
+//!
+//! The runtime has one thread, so all requests that are spawned together are queued before the task
+//! that runs their transaction starts.
+
+use engine::Bookmark;
+use kv::node::Handle;
+use kv_core::layout::take_record;
+use kv_core::once::name_in;
+use kv_core::shards::{Decision, Part, PartStep};
+use kv_core::{Command, Put, Reply, SlotSet, Transaction, hash_slot};
+use tokio::task::{JoinHandle, spawn};
+
+use crate::cluster::{TestCluster, n};
+use crate::shards::{change, get, group, run};
+
+/// The prefixes of the names of decision records, and of the saved replies of committed parts.
+const DECIDED: &[u8] = b"\0decided ";
+const COMMITTED: &[u8] = b"\0part ";
+
+/// A client's keys: one in the home group, one in the other.
+fn keys_of(client: usize) -> [String; 2] {
+    ["b", "a"].map(|tag| format!("{{{tag}}}{client}"))
+}
+
+async fn two_groups() -> (TestCluster, Handle) {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    let two = change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    let holders = keys_of(0).map(|key| two.holder(hash_slot(key.as_bytes())));
+    assert_eq!(holders, [1, 2].map(group));
+    (cluster, handle)
+}
+
+fn multi_put(handle: &Handle, client: usize) -> JoinHandle<Reply> {
+    let (handle, keys, value) = (handle.clone(), keys_of(client), client.to_string());
+    spawn(async move {
+        let pairs = keys.iter().map(|key| (key.as_bytes(), value.as_bytes()));
+        let command = Command::MultiPut {
+            pairs: pairs.collect(),
+            only_if_none_exists: false,
+        };
+        run(&handle, &command).await
+    })
+}
+
+async fn assert_written(handle: &Handle, client: usize) {
+    for key in keys_of(client) {
+        assert_eq!(get(handle, &key).await, Some(client.to_string()));
+    }
+}
+
+/// The number of the home group's protocol records of one kind.
+fn count(handle: &Handle, prefix: &[u8]) -> usize {
+    let view = handle.database().view();
+    let exported = view.export(&SlotSet::all(), &Bookmark::default(), usize::MAX);
+    let exported = exported.unwrap();
+    let mut records = &exported.records[..];
+    let names = core::iter::from_fn(|| take_record(&mut records));
+    let names = names.filter_map(|(key, _)| name_in(key));
+    names.filter(|name| name.starts_with(prefix)).count()
+}
+
+#[tokio::test]
+async fn concurrent_msets_share_a_transaction_whose_decision_record_is_deleted() {
+    let (cluster, handle) = two_groups().await;
+    let clients: Vec<_> = (0..20).map(|client| multi_put(&handle, client)).collect();
+    for (client, reply) in clients.into_iter().enumerate() {
+        assert_eq!(reply.await.unwrap(), Reply::Ok);
+        assert_written(&handle, client).await;
+    }
+    assert_eq!(count(&handle, COMMITTED), 1);
+    let is_deleted = |_: &[_]| count(&handle, DECIDED) == 0;
+    cluster.until("the deletion", is_deleted).await;
+}
+
+#[tokio::test]
+async fn a_locked_key_delays_only_its_own_client() {
+    let (_cluster, handle) = two_groups().await;
+    let [key, _] = keys_of(0);
+    let slot = hash_slot(key.as_bytes());
+    let part = Box::new(Transaction {
+        then: vec![Command::Put(Put::new(key.as_bytes(), b"aborted"))],
+        ..Transaction::default()
+    });
+    let command = |step| Command::Part(Box::new(Part { id: b"lock", step }));
+    let prepare = command(PartStep::Hold {
+        decider: slot,
+        part,
+    });
+    assert_eq!(run(&handle, &prepare).await, Reply::Integer(1));
+    let [delayed, other] = [0, 1].map(|client| multi_put(&handle, client));
+    assert_eq!(other.await.unwrap(), Reply::Ok);
+    let abort = command(PartStep::Finish {
+        slot,
+        decision: Decision::Forget,
+        keep_ms: 0,
+    });
+    assert_eq!(run(&handle, &abort).await, Reply::Nil);
+    assert_eq!(delayed.await.unwrap(), Reply::Ok);
+    for client in [0, 1] {
+        assert_written(&handle, client).await;
+    }
+    assert_eq!(count(&handle, COMMITTED), 2, "each ran by itself");
+}
+
+#[tokio::test]
+async fn a_shutdown_deletes_the_decision_records_that_are_still_queued() {
+    let (mut cluster, handle) = two_groups().await;
+    assert_eq!(multi_put(&handle, 0).await.unwrap(), Reply::Ok);
+    drop(handle);
+    cluster.shut_down(n(1)).await;
+    cluster.start(n(1)).await;
+    let handle = cluster.handle(n(1));
+    assert_written(&handle, 0).await;
+    let counts = [COMMITTED, DECIDED].map(|prefix| count(&handle, prefix));
+    assert_eq!(counts, [1, 0]);
+}
