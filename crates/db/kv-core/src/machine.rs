@@ -60,7 +60,7 @@ const STATE_WITH_LOCKS: u8 = 3;
 const STATE_RESTORING: u8 = 4;
 /// With locks, and what the group knows of its slots behind them.
 const STATE_WITH_SLOTS: u8 = 5;
-/// The same, with a halt and its part of a restore behind them, while there is one of the two.
+/// The same, with a write barrier and its part of a restore behind them, while there is one of the two.
 const STATE_AMID_OTHERS: u8 = 6;
 /// Version 6 followed by the slot locks, while a transaction holds any.
 const STATE_WITH_SLOT_LOCKS: u8 = 7;
@@ -109,7 +109,7 @@ impl StateMachine {
         let shards = self.shards.as_ref();
         let locking = shards.filter(|shards| shards.has_slot_locks());
         let is_amid_others = locking.is_some()
-            || shards.is_some_and(|shards| self.is_restoring() || shards.is_halted());
+            || shards.is_some_and(|shards| self.is_restoring() || shards.has_barrier());
         buf.put_u8(if locking.is_some() {
             STATE_WITH_SLOT_LOCKS
         } else if is_amid_others {
@@ -140,7 +140,7 @@ impl StateMachine {
         if let Some(shards) = shards {
             shards.encode(buf);
             if is_amid_others {
-                shards.encode_halt(buf);
+                shards.encode_barrier(buf);
                 buf.put_u8(u8::from(self.is_restoring()));
             }
         }
@@ -185,7 +185,7 @@ impl StateMachine {
         } else if version >= STATE_WITH_SLOTS {
             let mut known = Shards::decode(&mut input)?;
             if version >= STATE_AMID_OTHERS {
-                known.decode_halt(&mut input)?;
+                known.decode_barrier(&mut input)?;
                 if take_u8(&mut input, "a flag")? != 0 {
                     let mut begun = Restoring::decode(&mut input)?;
                     begun.decode_seal(&mut input)?;

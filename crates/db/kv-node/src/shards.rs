@@ -11,7 +11,7 @@
 //! | [`router`], [`parts`] | route requests; run cross-shard transactions |
 //! | [`batching`], [`cleanup`], [`queues`] | share transactions between clients; delete their decision records |
 //! | [`tend`] | each leader's loop: migrations and abandoned transactions |
-//! | [`migration`], [`migration_source`], [`progress`], [`pace`] | slot migration, its progress and throttle |
+//! | [`migration`], [`migration_source`], [`progress`], [`throttle`] | slot migration, its progress and throttle |
 //! | [`members`], [`rules`], [`leaders`] | a group's replicas, lease policy, zones and leader |
 //! | [`requests`], [`load`] | request counts per slot, and balancing by load |
 //! | [`barrier`], [`supply`], [`restore`] | a consistent backup of all groups, and its restore |
@@ -35,7 +35,6 @@ mod load;
 mod members;
 mod migration;
 mod migration_source;
-mod pace;
 pub(crate) mod parts;
 mod progress;
 mod queues;
@@ -46,6 +45,7 @@ mod rules;
 pub(crate) mod state;
 pub(crate) mod supply;
 pub(crate) mod tend;
+mod throttle;
 pub mod topology;
 
 use core::sync::atomic::Ordering;

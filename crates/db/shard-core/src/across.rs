@@ -92,7 +92,7 @@ pub trait Coordinator: Sync {
     fn patience(&self) -> Self::Patience;
 
     /// Backs off. Returns false once the deadline has passed.
-    fn wait(&self, patience: &mut Self::Patience) -> impl Future<Output = bool> + Send;
+    fn wait(&self, backoff: &mut Self::Patience) -> impl Future<Output = bool> + Send;
 
     /// A globally unique id.
     fn unique(&self) -> [u8; 16];

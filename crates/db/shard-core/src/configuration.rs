@@ -535,14 +535,14 @@ impl Configuration {
     /// The step that ends a group's part in an orphaned migration. `None` if the migration is still
     /// in progress, or is newer than this configuration.
     #[must_use]
-    pub fn ending(&self, group: GroupId, shift: &Underway) -> Option<Ending> {
-        let is_known = shift.id <= self.last_handover;
-        if !is_known || self.handovers.iter().any(|it| it.id == shift.id) {
+    pub fn ending(&self, group: GroupId, migration: &Underway) -> Option<Ending> {
+        let is_known = migration.id <= self.last_handover;
+        if !is_known || self.handovers.iter().any(|it| it.id == migration.id) {
             return None;
         }
-        let slot = shift.slots.iter().next();
+        let slot = migration.slots.iter().next();
         let is_ours = slot.is_some_and(|slot| self.holder(slot) == group);
-        Some(match shift.phase {
+        Some(match migration.phase {
             Phase::Sealed if is_ours => Ending::Take,
             Phase::Frozen if is_ours => Ending::Thaw,
             _ => Ending::Drop,

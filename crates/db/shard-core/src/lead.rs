@@ -44,7 +44,7 @@ pub trait Configurer: Sync {
     fn random(&self) -> u64;
 
     /// Sleeps.
-    fn rest(&self, span: Duration) -> impl Future<Output = ()> + Send;
+    fn rest(&self, duration: Duration) -> impl Future<Output = ()> + Send;
 }
 
 /// The environment of a group's leader, which may have been deposed without knowing it.
@@ -88,12 +88,12 @@ pub async fn lead<L: Leader>(
 ) -> Result<bool, L::Error> {
     let mut gone = Vec::new();
     // Orphaned migrations end as the configuration says.
-    for underway in leader.shifts() {
-        match heard.ending(leader.group(), &underway) {
+    for migration in leader.shifts() {
+        match heard.ending(leader.group(), &migration) {
             None => {}
-            Some(Ending::Take) => drop(leader.shift(underway.id, ShiftStep::Take).await?),
-            Some(Ending::Thaw) => drop(leader.shift(underway.id, ShiftStep::Thaw).await?),
-            Some(Ending::Drop) => gone.push(underway.id),
+            Some(Ending::Take) => drop(leader.shift(migration.id, ShiftStep::Take).await?),
+            Some(Ending::Thaw) => drop(leader.shift(migration.id, ShiftStep::Thaw).await?),
+            Some(Ending::Drop) => gone.push(migration.id),
         }
     }
     let dropping = async {
@@ -102,9 +102,9 @@ pub async fn lead<L: Leader>(
         }
         Ok(())
     };
-    let giving = async { Ok(gives && migrate_next(leader).await?) };
-    let (dropped, given) = join(dropping, giving).await;
-    dropped.and(given)
+    let migrating = async { Ok(gives && migrate_next(leader).await?) };
+    let (dropped, migrated) = join(dropping, migrating).await;
+    dropped.and(migrated)
 }
 
 /// Migrates some slots that are assigned to other groups. Returns whether more may be left.
@@ -166,8 +166,8 @@ async fn attempt<C: Configurer>(
     let is_written = configurer.replace(latest, next).await?;
     if !is_written {
         let took = configurer.now().since(began);
-        let span = backoff(rivals, took, configurer.random());
-        configurer.rest(span).await;
+        let duration = backoff(rivals, took, configurer.random());
+        configurer.rest(duration).await;
     }
     Ok(is_written)
 }
@@ -188,8 +188,8 @@ mod tests {
     #[test]
     fn the_backoff_grows_with_the_number_of_rivals() {
         let ms = Duration::from_millis;
-        for (rivals, random, span) in [(0, 7, 0), (1, 7, 0), (5, 7, 20), (900, 899, 5_000)] {
-            assert_eq!(backoff(rivals, ms(10), random), ms(span));
+        for (rivals, random, duration) in [(0, 7, 0), (1, 7, 0), (5, 7, 20), (900, 899, 5_000)] {
+            assert_eq!(backoff(rivals, ms(10), random), ms(duration));
         }
     }
 }

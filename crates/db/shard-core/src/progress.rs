@@ -238,8 +238,8 @@ impl Pace {
         let Some((since, before)) = first.or_else(|| self.reports.back()) else {
             return 0;
         };
-        let span_ms = u64::try_from(now.since(*since).as_millis()).unwrap_or(u64::MAX);
+        let elapsed_ms = u64::try_from(now.since(*since).as_millis()).unwrap_or(u64::MAX);
         let bytes = self.total - before;
-        bytes.saturating_mul(1_000) / span_ms.max(1)
+        bytes.saturating_mul(1_000) / elapsed_ms.max(1)
     }
 }

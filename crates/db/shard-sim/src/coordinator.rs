@@ -199,12 +199,12 @@ impl shard_core::Router for Router {
 
     async fn scatter(&self, command: &Command<'_>) -> Result<Reply, Lost> {
         let known = self.known().ok_or(Lost)?;
-        let (mut batch, mut pieces) = (Batch::new(), Vec::new());
+        let (mut batch, mut partials) = (Batch::new(), Vec::new());
         batch.push(command);
         for group in known.configuration.held_by_each().into_keys() {
-            pieces.extend(self.ask(group, batch.clone()).await?);
+            partials.extend(self.ask(group, batch.clone()).await?);
         }
-        Ok(merge(command, pieces))
+        Ok(merge(command, partials))
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{Lost, Planted, Shared, lock, narration, queue, rest, turn};
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 
 /// Records in one entry, so that there are several.
-const PIECE: usize = 2;
+const BATCH_KEYS: usize = 2;
 
 /// Records dropped in one entry.
 const DROPPED_MAX: u64 = 3;
@@ -157,8 +157,8 @@ impl Configurer for Node {
         lock(&self.world).prng.next_u64()
     }
 
-    async fn rest(&self, span: Duration) {
-        rest(&self.world, span).await;
+    async fn rest(&self, duration: Duration) {
+        rest(&self.world, duration).await;
     }
 }
 
@@ -226,8 +226,8 @@ impl Hands for Node {
             let keys = keys.filter(|key| handover.slots.contains(hash_slot(key)));
             keys.map(|key| key[..].into()).collect::<Vec<Box<[u8]>>>()
         });
-        for piece in keys.chunks(PIECE) {
-            let (batch, _) = self.bring(handover.id, 0, piece)?;
+        for keys in keys.chunks(BATCH_KEYS) {
+            let (batch, _) = self.bring(handover.id, 0, keys)?;
             if self.run(handover.to, batch).await? != [Reply::Ok] {
                 return Ok(false);
             }
@@ -243,7 +243,7 @@ impl Hands for Node {
 
     fn bring(&self, id: u64, round: u64, keys: &[Box<[u8]>]) -> Result<(Batch, usize), Lost> {
         let sessions_stay = self.planted() == Some(Planted::SessionsStay);
-        let count = keys.len().min(PIECE);
+        let count = keys.len().min(BATCH_KEYS);
         let (mut records, mut gone) = (Vec::new(), Vec::new());
         let now_ms = self.look(|replica| {
             for key in &keys[..count] {

@@ -156,8 +156,8 @@ async fn turn() {
 }
 
 /// Sleeps in virtual time.
-async fn rest(world: &Shared, span: Duration) {
-    let until = lock(world).now.after(span);
+async fn rest(world: &Shared, duration: Duration) {
+    let until = lock(world).now.after(duration);
     while lock(world).now < until {
         turn().await;
     }

@@ -23,7 +23,7 @@ const CLIENTS: u64 = 8;
 const KEYS: u64 = 200;
 
 /// The duration of the measurement, and of the warm-up before it.
-const SPAN: Duration = Duration::from_secs(2);
+const DURATION: Duration = Duration::from_secs(2);
 
 const MOVING_MAX: Duration = Duration::from_secs(600);
 
@@ -77,10 +77,10 @@ fn busy(groups: u32, keys_at_once: usize) -> Result<(Story, u64), String> {
     for _ in 0..CLIENTS * count {
         story.add_client(|world| write(world, KEYS * count, keys_at_once));
     }
-    story.run(SPAN)?;
+    story.run(DURATION)?;
     let before = story.summary().writes;
-    story.run(SPAN)?;
-    let rate = (story.summary().writes - before) / SPAN.as_secs();
+    story.run(DURATION)?;
+    let rate = (story.summary().writes - before) / DURATION.as_secs();
     Ok((story, rate))
 }
 

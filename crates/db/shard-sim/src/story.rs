@@ -206,8 +206,8 @@ impl Story {
     /// # Errors
     ///
     /// The first violated invariant.
-    pub fn run(&mut self, span: Duration) -> Result<(), String> {
-        let until = self.world().now.after(span);
+    pub fn run(&mut self, duration: Duration) -> Result<(), String> {
+        let until = self.world().now.after(duration);
         while self.world().now < until {
             self.step()?;
         }
@@ -252,7 +252,7 @@ impl Story {
     /// results in order.
     fn run_concurrently<T: Send + 'static>(
         &mut self,
-        span: Duration,
+        duration: Duration,
         requests: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
     ) -> Result<Vec<Option<T>>, String> {
         let outcomes = Arc::new(Mutex::new(Vec::new()));
@@ -264,7 +264,7 @@ impl Story {
                 outcomes.lock().expect("no task panics")[nth] = Some(outcome);
             });
         }
-        let until = self.world().now.after(span);
+        let until = self.world().now.after(duration);
         let is_request = |task: &Task| task.owner == Owner::Request;
         while self.world().now < until && self.tasks.iter().any(is_request) {
             self.step()?;
@@ -370,7 +370,12 @@ impl Story {
     /// # Errors
     ///
     /// The first violated invariant.
-    pub fn write(&mut self, keys: &[String], value: &str, span: Duration) -> Result<usize, String> {
+    pub fn write(
+        &mut self,
+        keys: &[String],
+        value: &str,
+        duration: Duration,
+    ) -> Result<usize, String> {
         let world = Arc::clone(&self.world);
         let sequence = {
             let mut world = self.world();
@@ -386,7 +391,7 @@ impl Story {
             let (world, slot) = (Arc::clone(&world), hash_slot(key.as_bytes()));
             async move { ask(&world, slot, &batch).await.0 }
         });
-        let replies = self.run_concurrently(span, writes)?;
+        let replies = self.run_concurrently(duration, writes)?;
         let done = replies.iter().filter(|reply| **reply == Some(Reply::Ok));
         Ok(done.count())
     }
@@ -396,7 +401,12 @@ impl Story {
     /// # Errors
     ///
     /// The first violated invariant, or a wrong value.
-    pub fn read(&mut self, keys: &[String], value: &str, span: Duration) -> Result<usize, String> {
+    pub fn read(
+        &mut self,
+        keys: &[String],
+        value: &str,
+        duration: Duration,
+    ) -> Result<usize, String> {
         let world = Arc::clone(&self.world);
         let reads = keys.iter().map(|key| {
             let mut batch = Batch::new();
@@ -405,7 +415,7 @@ impl Story {
             let (world, slot) = (Arc::clone(&world), hash_slot(key));
             async move { ask(&world, slot, &batch).await.0 }
         });
-        let replies = self.run_concurrently(span, reads)?;
+        let replies = self.run_concurrently(duration, reads)?;
         let expected = Reply::Value(Some(Bytes::copy_from_slice(value.as_bytes())));
         let found = keys.iter().zip(&replies);
         let mut wrong = found.filter(|(_, reply)| reply.as_ref().is_some_and(|it| *it != expected));

@@ -147,10 +147,10 @@ impl World {
         }
     }
 
-    /// Draws whether an event with the mean period `every` occurs within `span`.
-    fn happens(&mut self, span: Duration, every: Option<Duration>) -> bool {
-        let nanos = |span: Duration| u64::try_from(span.as_nanos()).expect("it is short");
-        every.is_some_and(|every| self.prng.chance(nanos(span), nanos(every)))
+    /// Draws whether an event with the mean period `every` occurs within `duration`.
+    fn happens(&mut self, duration: Duration, every: Option<Duration>) -> bool {
+        let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).expect("it is short");
+        every.is_some_and(|every| self.prng.chance(nanos(duration), nanos(every)))
     }
 
     fn inject_fault(&mut self, server: Server) {
@@ -228,8 +228,8 @@ impl World {
     /// The deadline of a retry loop that starts now.
     pub(crate) fn deadline(&mut self) -> Instant {
         let is_short = self.settings.network == Network::Unreliable && self.prng.chance(1, 2);
-        let span = if is_short { TIMEOUT_SHORT } else { TIMEOUT };
-        self.now.after(span)
+        let duration = if is_short { TIMEOUT_SHORT } else { TIMEOUT };
+        self.now.after(duration)
     }
 
     /// Whether a server is up and connected to a group. Requests may still be lost.

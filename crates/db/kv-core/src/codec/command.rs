@@ -6,7 +6,7 @@ use super::fence::{put_fence, take_fenced};
 use super::once::{put_name, take_once};
 use super::read::{put_read, take_read};
 use super::restore::{put_restore, take_restore};
-use super::shards::{put_part, put_shift, take_part, take_shift};
+use super::shards::{put_migration, put_part, take_migration, take_part};
 use super::transaction::{put_transaction, take_transaction};
 use crate::collections::Call;
 use crate::command::{Command, Put};
@@ -37,7 +37,7 @@ impl<'a> Command<'a> {
                 buf.put_u8(SYSTEM);
                 put_change(buf, change);
             }
-            Self::Shift(shift) => put_shift(buf, shift),
+            Self::Shift(shift) => put_migration(buf, shift),
             Self::Part(part) => put_part(buf, part),
             Self::Read(read) => put_read(buf, read),
             Self::Restore(restore) => {
@@ -73,7 +73,7 @@ impl<'a> Command<'a> {
             ONCE => Self::Once(Box::new(take_once(input)?)),
             FENCED => Self::Fenced(Box::new(take_fenced(input)?)),
             SYSTEM => Self::System(Box::new(take_change(input)?)),
-            SHIFT => Self::Shift(Box::new(take_shift(input)?)),
+            SHIFT => Self::Shift(Box::new(take_migration(input)?)),
             PART => Self::Part(Box::new(take_part(input)?)),
             READ => Self::Read(Box::new(take_read(input)?)),
             RESTORE => Self::Restore(take_restore(input)?),

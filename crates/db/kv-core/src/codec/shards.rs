@@ -18,10 +18,10 @@ use crate::wire::{
     unknown,
 };
 
-pub(super) fn put_shift(buf: &mut BytesMut, shift: &Shift<'_>) {
+pub(super) fn put_migration(buf: &mut BytesMut, migration: &Shift<'_>) {
     buf.put_u8(SHIFT);
-    put_number(buf, shift.id);
-    match &shift.step {
+    put_number(buf, migration.id);
+    match &migration.step {
         ShiftStep::Found => buf.put_u8(1),
         ShiftStep::Open { slots } => {
             buf.put_u8(2);
@@ -61,8 +61,8 @@ pub(super) fn put_shift(buf: &mut BytesMut, shift: &Shift<'_>) {
     }
 }
 
-pub(super) fn take_shift<'a>(input: &mut &'a [u8]) -> Result<Shift<'a>, DecodeError> {
-    let id = take_number(input, "a shift")?;
+pub(super) fn take_migration<'a>(input: &mut &'a [u8]) -> Result<Shift<'a>, DecodeError> {
+    let id = take_number(input, "a migration")?;
     let step = match take_u8(input, "a step")? {
         1 => ShiftStep::Found,
         2 => ShiftStep::Open {
@@ -97,7 +97,7 @@ pub(super) fn take_shift<'a>(input: &mut &'a [u8]) -> Result<Shift<'a>, DecodeEr
         8 => ShiftStep::Drop {
             count_max: take_number(input, "a count")?,
         },
-        value => return Err(unknown("step of a shift", value)),
+        value => return Err(unknown("step of a migration", value)),
     };
     Ok(Shift { id, step })
 }

@@ -179,7 +179,7 @@ impl StateMachine {
             }
             RestoreStep::Join { state } => {
                 // It came for this, and would outlast a short restore.
-                self.shards_mut().end_halt();
+                self.shards_mut().end_barrier();
                 self.begin_restore(table, id, state)
             }
             RestoreStep::End { count } => self.end_restore(table, id, *count),

@@ -1,7 +1,7 @@
 //! A group's sharding state: its slots and its prepared transactions. See [`crate::shards`].
 
-mod halt;
-mod last_shifts;
+mod barrier;
+mod last_migrations;
 mod parts;
 mod slot_lock;
 
@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use self::halt::Halt;
-use self::last_shifts::LastShifts;
+use self::barrier::Barrier;
+use self::last_migrations::LastMigrations;
 use self::slot_lock::SlotLock;
 use super::StateMachine;
 use crate::changes::Change;
@@ -43,10 +43,10 @@ const PREFETCHED_MAX: usize = 1_024;
 pub(super) struct Shards {
     /// The slots that are served.
     pub(super) here: SlotSet,
-    /// For each slot the last shift that gave or took it.
-    pub(super) last: LastShifts,
-    /// Shifts that aren't over, by number.
-    pub(super) underway: BTreeMap<u64, Passage>,
+    /// For each slot the last migration that gave or took it.
+    pub(super) last: LastMigrations,
+    /// Migrations that aren't over, by number.
+    pub(super) in_flight: BTreeMap<u64, Participation>,
     /// Parts that aren't finished, by the command's name.
     parts: BTreeMap<Box<[u8]>, Held>,
     /// Their key locks. A key in a slot that its own part has locked needs none.
@@ -55,20 +55,20 @@ pub(super) struct Shards {
     slot_locks: BTreeMap<Box<[u8]>, SlotLock>,
     /// Their bytes.
     bytes: usize,
-    /// The latest halt, if it wasn't ended.
-    halt: Option<Halt>,
+    /// The latest write barrier, if it wasn't ended.
+    barrier: Option<Barrier>,
 }
 
-/// One end of a shift.
+/// One end of a migration.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Passage {
+pub(super) struct Participation {
     pub(super) slots: SlotSet,
     pub(super) phase: Phase,
     /// The latest round of records.
     round: u64,
 }
 
-impl Passage {
+impl Participation {
     const fn new(slots: SlotSet, phase: Phase) -> Self {
         let round = 0;
         Self {
@@ -102,19 +102,19 @@ impl Shards {
     fn new(here: SlotSet) -> Self {
         Self {
             here,
-            last: LastShifts::default(),
-            underway: BTreeMap::new(),
+            last: LastMigrations::default(),
+            in_flight: BTreeMap::new(),
             parts: BTreeMap::new(),
             keys: BTreeSet::new(),
             slot_locks: BTreeMap::new(),
             bytes: 0,
-            halt: None,
+            barrier: None,
         }
     }
 
     /// Whether nothing comes, goes or is held.
     pub(super) fn is_quiet(&self) -> bool {
-        self.underway.is_empty() && self.parts.is_empty()
+        self.in_flight.is_empty() && self.parts.is_empty()
     }
 
     /// Why a command can't run here, if it can't.
@@ -130,7 +130,7 @@ impl Shards {
             Command::List(_) | Command::Count | Command::Database(_)
         ) {
             // They would see what comes and goes.
-            return (!self.underway.is_empty()).then_some(ReplyError::Elsewhere);
+            return (!self.in_flight.is_empty()).then_some(ReplyError::Elsewhere);
         }
         if command.reads_unnamed_keys() && self.here.len() < usize::from(SLOT_COUNT) {
             return Some(ReplyError::AcrossGroups);
@@ -157,34 +157,34 @@ impl Shards {
         }
     }
 
-    /// Whether a shift may have its turn at these slots: no later one had.
+    /// Whether a migration may have its turn at these slots: no later one had.
     fn is_due(&self, id: u64, slots: &SlotSet) -> bool {
         slots.iter().all(|slot| self.last.of(slot) < id)
     }
 
     fn end(&mut self, id: u64, slots: &SlotSet) {
         self.last.set(slots, id);
-        self.underway.remove(&id);
+        self.in_flight.remove(&id);
     }
 
     /// Starts or repeats a step that begins something.
     fn open(&mut self, id: u64, slots: &SlotSet) -> bool {
-        if let Some(known) = self.underway.get(&id) {
+        if let Some(known) = self.in_flight.get(&id) {
             return known.is(slots, Phase::Coming);
         }
-        let mut others = self.underway.values().map(|other| &other.slots);
+        let mut others = self.in_flight.values().map(|other| &other.slots);
         let is_free = self.here.is_disjoint(slots)
             && others.all(|other| other.is_disjoint(slots))
             && self.is_due(id, slots);
         if is_free {
-            let passage = Passage::new(slots.clone(), Phase::Coming);
-            self.underway.insert(id, passage);
+            let participation = Participation::new(slots.clone(), Phase::Coming);
+            self.in_flight.insert(id, participation);
         }
         is_free
     }
 
     fn freeze(&mut self, id: u64, slots: &SlotSet) -> Reply {
-        if let Some(known) = self.underway.get(&id) {
+        if let Some(known) = self.in_flight.get(&id) {
             return done(known.is(slots, Phase::Frozen));
         }
         if !slots.is_subset(&self.here) || !self.is_due(id, slots) {
@@ -194,15 +194,15 @@ impl Shards {
             return Reply::Integer(0);
         }
         self.here.remove(slots);
-        let passage = Passage::new(slots.clone(), Phase::Frozen);
-        self.underway.insert(id, passage);
+        let participation = Participation::new(slots.clone(), Phase::Frozen);
+        self.in_flight.insert(id, participation);
         Reply::Ok
     }
 
-    /// Serves the slots of a shift that stands at `phase`.
+    /// Serves the slots of a migration that stands at `phase`.
     fn serve(&mut self, id: u64, phase: Phase) -> bool {
-        let passage = self.underway.get(&id).filter(|it| it.phase == phase);
-        let Some(slots) = passage.map(|it| it.slots.clone()) else {
+        let participation = self.in_flight.get(&id).filter(|it| it.phase == phase);
+        let Some(slots) = participation.map(|it| it.slots.clone()) else {
             return false;
         };
         self.here.add(&slots);
@@ -213,12 +213,12 @@ impl Shards {
     pub(super) fn encode(&self, buf: &mut BytesMut) {
         self.here.encode(buf);
         self.last.encode(buf);
-        put_number(buf, self.underway.len() as u64);
-        for (id, passage) in &self.underway {
+        put_number(buf, self.in_flight.len() as u64);
+        for (id, participation) in &self.in_flight {
             put_number(buf, *id);
-            passage.slots.encode(buf);
-            buf.put_u8(passage.phase as u8);
-            put_number(buf, passage.round);
+            participation.slots.encode(buf);
+            buf.put_u8(participation.phase as u8);
+            put_number(buf, participation.round);
         }
         put_number(buf, self.parts.len() as u64);
         for (id, held) in &self.parts {
@@ -232,9 +232,9 @@ impl Shards {
 
     pub(super) fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         let mut shards = Self::new(SlotSet::decode(input)?);
-        shards.last = LastShifts::decode(input)?;
-        for _ in 0..take_number(input, "shifts")? {
-            let id = take_number(input, "a shift")?;
+        shards.last = LastMigrations::decode(input)?;
+        for _ in 0..take_number(input, "migrations")? {
+            let id = take_number(input, "a migration")?;
             let slots = SlotSet::decode(input)?;
             let phase = match take_u8(input, "a phase")? {
                 1 => Phase::Coming,
@@ -244,12 +244,12 @@ impl Shards {
                 value => return Err(unknown("phase", u64::from(value))),
             };
             let round = take_number(input, "a round")?;
-            let passage = Passage {
+            let participation = Participation {
                 slots,
                 phase,
                 round,
             };
-            shards.underway.insert(id, passage);
+            shards.in_flight.insert(id, participation);
         }
         for _ in 0..take_number(input, "parts")? {
             let id = take_string(input, "the name of a command", PART_NAME_BYTES_MAX)?;
@@ -345,21 +345,21 @@ impl StateMachine {
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         let shards = self.shards.iter();
-        let mut shifts = shards.flat_map(|shards| shards.underway.values());
+        let mut migrations = shards.flat_map(|shards| shards.in_flight.values());
         self.sealed_restore().is_some()
-            || shifts.any(|it| matches!(it.phase, Phase::Frozen | Phase::Sealed))
+            || migrations.any(|it| matches!(it.phase, Phase::Frozen | Phase::Sealed))
     }
 
-    /// The shifts that the group is in the middle of.
+    /// The migrations that are in flight in this group.
     #[must_use]
     pub fn shifts(&self) -> Vec<Underway> {
-        let shifts = self.shards.iter().flat_map(|shards| &shards.underway);
-        let shifts = shifts.map(|(id, passage)| Underway {
+        let migrations = self.shards.iter().flat_map(|shards| &shards.in_flight);
+        let migrations = migrations.map(|(id, participation)| Underway {
             id: *id,
-            slots: passage.slots.clone(),
-            phase: passage.phase,
+            slots: participation.slots.clone(),
+            phase: participation.phase,
         });
-        shifts.collect()
+        migrations.collect()
     }
 
     /// The parts whose keys the group holds since `until_ms` or longer.
@@ -409,11 +409,11 @@ impl StateMachine {
         table: &mut T,
         command: &Command<'_>,
     ) -> Result<Option<Reply>, T::Error> {
-        if self.stands() && halt::waits(command) {
+        if self.blocks_writes() && barrier::waits(command) {
             return Ok(Some(Reply::Error(ReplyError::Held)));
         }
         match command {
-            Command::Shift(shift) => self.shift(table, shift).map(Some),
+            Command::Shift(migration) => self.migration_step(table, migration).map(Some),
             Command::Part(part) => self.part(table, part).map(Some),
             Command::Clear => self.clear_here(table),
             _ => {
@@ -432,7 +432,7 @@ impl StateMachine {
         if !shards.keys.is_empty() || shards.has_slot_locks() {
             return Ok(Some(Reply::Error(ReplyError::Held)));
         }
-        if shards.underway.is_empty() {
+        if shards.in_flight.is_empty() {
             return Ok(None);
         }
         while table.remove_slots(&shards.here, CLEAR_CHUNK)? == CLEAR_CHUNK {}
@@ -446,12 +446,16 @@ impl StateMachine {
         Ok(Some(Reply::Ok))
     }
 
-    fn shift<T: Table>(&mut self, table: &mut T, shift: &Shift<'_>) -> Result<Reply, T::Error> {
+    fn migration_step<T: Table>(
+        &mut self,
+        table: &mut T,
+        migration: &Shift<'_>,
+    ) -> Result<Reply, T::Error> {
         let before = self.slots().cloned();
-        let reply = self.shift_step(table, shift)?;
+        let reply = self.apply_migration_step(table, migration)?;
         if let Some(after) = self.slots().filter(|after| before.as_ref() != Some(after)) {
-            let id = shift.id;
-            let change = match shift.step {
+            let id = migration.id;
+            let change = match migration.step {
                 ShiftStep::Freeze { .. } if reply == Reply::Ok => Some(Change::Left { shift: id }),
                 ShiftStep::Take => Some(Change::Came { shift: id }),
                 // It is new, or they never left.
@@ -465,19 +469,19 @@ impl StateMachine {
         Ok(reply)
     }
 
-    fn shift_step<T: Table>(
+    fn apply_migration_step<T: Table>(
         &mut self,
         table: &mut T,
-        shift: &Shift<'_>,
+        migration: &Shift<'_>,
     ) -> Result<Reply, T::Error> {
-        let id = shift.id;
+        let id = migration.id;
         if self.shards.is_none()
-            && !matches!(shift.step, ShiftStep::Found | ShiftStep::Freeze { .. })
+            && !matches!(migration.step, ShiftStep::Found | ShiftStep::Freeze { .. })
         {
             // It has all slots, and nothing comes or goes.
-            return Ok(done(matches!(shift.step, ShiftStep::Drop { .. })));
+            return Ok(done(matches!(migration.step, ShiftStep::Drop { .. })));
         }
-        Ok(match &shift.step {
+        Ok(match &migration.step {
             ShiftStep::Found => {
                 if self.shards.is_none() && table.count() == 0 {
                     self.shards = Some(Arc::new(Shards::new(SlotSet::default())));
@@ -491,12 +495,12 @@ impl StateMachine {
                 records,
                 gone,
             } => {
-                let passage = self.shards_mut().underway.get_mut(&id);
-                let passage = passage.filter(|it| it.phase == Phase::Coming);
-                let Some(passage) = passage.filter(|it| it.round <= *round) else {
+                let participation = self.shards_mut().in_flight.get_mut(&id);
+                let participation = participation.filter(|it| it.phase == Phase::Coming);
+                let Some(participation) = participation.filter(|it| it.round <= *round) else {
                     return Ok(Reply::Nil);
                 };
-                passage.round = *round;
+                participation.round = *round;
                 for key in gone {
                     let key = table.key(key);
                     table.remove(key)?;
@@ -511,8 +515,8 @@ impl StateMachine {
                     for (slot, version) in versions {
                         known.removed(*slot, *version);
                     }
-                    if let Some(passage) = self.shards_mut().underway.get_mut(&id) {
-                        passage.phase = Phase::Sealed;
+                    if let Some(participation) = self.shards_mut().in_flight.get_mut(&id) {
+                        participation.phase = Phase::Sealed;
                     }
                     Reply::Ok
                 }
@@ -526,11 +530,11 @@ impl StateMachine {
             ShiftStep::Thaw => done(self.shards_mut().serve(id, Phase::Frozen)),
             ShiftStep::Drop { count_max } => {
                 let shards = self.shards_mut();
-                let Some(passage) = shards.underway.get_mut(&id) else {
+                let Some(participation) = shards.in_flight.get_mut(&id) else {
                     return Ok(Reply::Ok);
                 };
-                passage.phase = Phase::Going;
-                let slots = passage.slots.clone();
+                participation.phase = Phase::Going;
+                let slots = participation.slots.clone();
                 let count_max = usize::try_from(*count_max).unwrap_or(usize::MAX).max(1);
                 let removed = table.remove_slots(&slots, count_max)?;
                 if removed == count_max {
@@ -543,8 +547,8 @@ impl StateMachine {
     }
 
     fn phase(&self, id: u64) -> Option<Phase> {
-        let passage = self.shards.as_ref()?.underway.get(&id)?;
-        Some(passage.phase)
+        let participation = self.shards.as_ref()?.in_flight.get(&id)?;
+        Some(participation.phase)
     }
 
     /// Writes records of another group: with their versions, and what was left of their time.

@@ -20,9 +20,9 @@ impl StateMachine {
     pub fn divide(groups: &[&Self]) -> Vec<SlotSet> {
         let mut best = vec![(0, 0); usize::from(SLOT_COUNT)];
         for (nth, group) in groups.iter().enumerate() {
-            let mut claim = |slot: u16, (shift, progress): (u64, u64)| {
+            let mut claim = |slot: u16, (migration, progress): (u64, u64)| {
                 let known = &mut best[usize::from(slot)];
-                *known = (*known).max((shift.saturating_mul(4) + progress, nth));
+                *known = (*known).max((migration.saturating_mul(4) + progress, nth));
             };
             let Some(shards) = &group.shards else {
                 // Another group without slots wasn't told yet that it is one.
@@ -34,13 +34,13 @@ impl StateMachine {
             for slot in shards.here.iter() {
                 claim(slot, (shards.last.of(slot), 3));
             }
-            for (id, passage) in &shards.underway {
-                let progress = match passage.phase {
+            for (id, participation) in &shards.in_flight {
+                let progress = match participation.phase {
                     Phase::Frozen => 2,
                     Phase::Sealed => 1,
                     Phase::Coming | Phase::Going => continue,
                 };
-                let slots = passage.slots.iter();
+                let slots = participation.slots.iter();
                 slots.for_each(|slot| claim(slot, (*id, progress)));
             }
         }

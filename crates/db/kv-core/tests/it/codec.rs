@@ -118,7 +118,7 @@ fn once(previous: Option<u16>) -> Command<'static> {
     Command::Once(Box::new(Once { name, command }))
 }
 
-/// What nodes tell each other: every step of a shift, of a command in parts and of a restore.
+/// What nodes tell each other: every step of a slot migration, of a two-phase commit and of a restore.
 fn steps() -> Vec<Command<'static>> {
     let slots: SlotSet = "0-5,16383".parse().unwrap();
     let versions = vec![(16_383, NUMBER_MAX), (0, 300)];

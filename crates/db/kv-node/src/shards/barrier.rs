@@ -27,11 +27,11 @@ use crate::shards::backoff::Backoff;
 const SETTLED_MAX: Duration = Duration::from_secs(15);
 
 /// For how long writes wait at most.
-const STANDS_MAX: Duration = Duration::from_secs(2);
+const WRITES_BLOCKED_MAX: Duration = Duration::from_secs(2);
 
-const fn millis(span: Duration) -> u64 {
+const fn millis(duration: Duration) -> u64 {
     // Seconds, all of them.
-    span.as_secs() * 1_000
+    duration.as_secs() * 1_000
 }
 
 fn push(batch: &mut Batch, id: &[u8], step: PartStep<'_>) {
@@ -49,17 +49,21 @@ pub(super) fn found(batch: &mut Batch, group: GroupId) {
 impl ReplicaHandle {
     /// Sets a barrier in these groups at one instant, with no cross-shard transaction half done.
     /// Returns false if it did not hold.
-    pub(super) async fn halt(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
-        let stood = match self.settle(id, groups).await {
+    pub(super) async fn run_barrier(
+        &self,
+        id: &[u8],
+        groups: &[GroupId],
+    ) -> Result<bool, ExecuteError> {
+        let was_set = match self.settle(id, groups).await {
             Ok(()) => {
-                let for_ms = millis(STANDS_MAX);
+                let for_ms = millis(WRITES_BLOCKED_MAX);
                 self.all_do(id, groups, PartStep::Stand { for_ms }).await
             }
             Err(error) => Err(error),
         };
         // Even after a failure, because writes may be waiting.
-        let stood_until_now = self.resume(id, groups).await;
-        Ok(stood? && stood_until_now?)
+        let held = self.resume(id, groups).await;
+        Ok(was_set? && held?)
     }
 
     /// Drains cross-shard transactions, and keeps new ones from starting.
@@ -84,7 +88,7 @@ impl ReplicaHandle {
         Ok(())
     }
 
-    /// Ends a halt. True if all groups stood still until then.
+    /// Ends a barrier. Returns true if it held in all groups until then.
     pub(super) async fn resume(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
         self.all_do(id, groups, PartStep::Resume).await
     }

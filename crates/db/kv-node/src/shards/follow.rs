@@ -22,7 +22,7 @@ use crate::shards::backoff::Backoff;
 use remote::Question;
 
 /// What is read of a history at once.
-const PIECE_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// Shifts that are remembered.
 const LEFT_MAX: usize = 1_000;
@@ -85,7 +85,7 @@ pub struct Following {
 /// One of them.
 #[derive(Debug)]
 struct Followed {
-    /// Asks for the next piece.
+    /// Asks for the next batch.
     go_on: mpsc::Sender<()>,
     /// The first revision that wasn't passed on.
     next: LogIndex,
@@ -234,7 +234,7 @@ impl Following {
         Ok(())
     }
 
-    /// The next changes of one group. An empty piece reports progress up to its revision.
+    /// The next changes of one group. An empty batch reports progress up to its revision.
     ///
     /// # Errors
     ///
@@ -242,8 +242,8 @@ impl Following {
     pub async fn next(&mut self) -> Result<(GroupId, Piece), FollowError> {
         loop {
             for (id, group) in &mut self.groups {
-                if let Some(piece) = group.pass_on(&mut self.left) {
-                    return Ok((*id, piece));
+                if let Some(batch) = group.pass_on(&mut self.left) {
+                    return Ok((*id, batch));
                 }
             }
             if self.look_back().await? {
@@ -251,20 +251,20 @@ impl Following {
             }
             tokio::select! {
                 told = self.told.recv() => {
-                    let Some((id, piece)) = told else {
+                    let Some((id, batch)) = told else {
                         return Err(ReadError::ShuttingDown.into());
                     };
-                    let piece = match piece {
+                    let batch = match batch {
                         // Other nodes have it, or another one than before.
                         Err(FollowError::Watch(WatchError::Left) | FollowError::Away { .. }) => {
                             self.follow_elsewhere(id).await?;
                             continue;
                         }
-                        piece => piece?,
+                        batch => batch?,
                     };
                     if let Some(group) = self.groups.get_mut(&id) {
-                        group.held = piece.revisions.into();
-                        group.held_through = Some(piece.through);
+                        group.held = batch.revisions.into();
+                        group.held_through = Some(batch.through);
                     }
                 }
                 changed = self.news.changed() => {
@@ -361,7 +361,7 @@ pub(crate) async fn begin_here(
     Ok(Watch::new(handle, prefix, from)?)
 }
 
-/// Tells what a watch does, a piece whenever it is asked for.
+/// Tells what a watch does, a batch whenever it is asked for.
 async fn tell(
     group: GroupId,
     mut watch: Watch,
@@ -369,9 +369,9 @@ async fn tell(
     mut asked: mpsc::Receiver<()>,
 ) {
     loop {
-        let piece = watch.next().await.map_err(FollowError::from);
-        let is_over = piece.is_err();
-        if teller.send((group, piece)).await.is_err() || is_over || asked.recv().await.is_none() {
+        let batch = watch.next().await.map_err(FollowError::from);
+        let is_over = batch.is_err();
+        if teller.send((group, batch)).await.is_err() || is_over || asked.recv().await.is_none() {
             return;
         }
     }
@@ -386,15 +386,15 @@ pub(crate) async fn leaves_here(
     handle.read_barrier().await?;
     let left = Change::Left { shift };
     loop {
-        let piece = handle.replica.engine.history().since(from, PIECE_BYTES);
-        let piece = piece.map_err(WatchError::from)?;
-        let mut revisions = piece.revisions.iter();
+        let batch = handle.replica.engine.history().since(from, BATCH_BYTES);
+        let batch = batch.map_err(WatchError::from)?;
+        let mut revisions = batch.revisions.iter();
         if revisions.any(|revision| Change::all(&revision.changes).any(|change| change == left)) {
             return Ok(true);
         }
-        if piece.revisions.is_empty() {
+        if batch.revisions.is_empty() {
             return Ok(false);
         }
-        from = piece.through.next();
+        from = batch.through.next();
     }
 }

@@ -39,7 +39,7 @@ impl Succession {
         &mut self,
         handle: &ReplicaHandle,
         next: Option<NodeId>,
-        span: Duration,
+        duration: Duration,
     ) -> bool {
         self.0.take_if(|(node, ..)| Some(*node) != next);
         let Some(next) = next else { return false };
@@ -50,7 +50,7 @@ impl Succession {
         // A few entries may be a gigabyte, or a snapshot. Nothing is written while it gets them.
         let mut peers = snapshot.progress.iter();
         let keeps_up = peers.any(|peer| peer.id == next && peer.matched >= last);
-        if since.elapsed() < span {
+        if since.elapsed() < duration {
             return true;
         }
         self.0 = None;

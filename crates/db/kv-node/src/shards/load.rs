@@ -58,9 +58,9 @@ async fn tell(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError
     let led = handle.led_groups().into_iter();
     let led = led.filter_map(|group| handle.node().replicas.get(group));
     let bytes = led.map(|it| (it.group, it.engine.stats().data_bytes));
-    let (span, period) = (Loads::SPAN, handle.node().config.load_period);
-    let in_span = |count: u64| u128::from(count) * span.as_nanos() / period.as_nanos();
-    let requests = requests.iter().map(|count| in_span(*count).try_into());
+    let (window, period) = (Loads::SPAN, handle.node().config.load_period);
+    let per_window = |count: u64| u128::from(count) * window.as_nanos() / period.as_nanos();
+    let requests = requests.iter().map(|count| per_window(*count).try_into());
     let requests: Vec<_> = requests.map(|count| count.unwrap_or(u64::MAX)).collect();
     let mut loads = BytesMut::new();
     Loads::new(&requests, bytes.collect()).encode(&mut loads);

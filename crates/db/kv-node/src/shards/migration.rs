@@ -17,19 +17,19 @@ use crate::node::handle::ReplicaHandle;
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
 use crate::shards::migration_source::MigrationSource;
-use crate::shards::pace::Pace;
+use crate::shards::throttle::Throttle;
 
 /// Bytes of records that changed meanwhile, in one entry of the other group.
-const PIECE_BYTES: usize = 128 << 10;
+const CHANGES_BYTES_MAX: usize = 128 << 10;
 
 /// The pause before slots are frozen of which some keys are held, or opened that are still being dropped.
 const HELD_PAUSE: Duration = Duration::from_millis(4);
 
-/// What became of a piece, and how long that took.
+/// What became of a batch, and how long that took.
 type Sent = (Result<Vec<Reply>, ExecuteError>, Duration);
 
 /// One migration out of a group that this node leads.
-pub(super) struct Hand<'h> {
+pub(super) struct Migration<'h> {
     handle: &'h ReplicaHandle,
     times: Mutex<Times>,
 }
@@ -62,7 +62,7 @@ impl Times {
     }
 }
 
-impl<'h> Hand<'h> {
+impl<'h> Migration<'h> {
     pub(super) fn new(handle: &'h ReplicaHandle) -> Self {
         let times = Mutex::new(Times::new(Instant::now()));
         Self { handle, times }
@@ -77,7 +77,7 @@ impl<'h> Hand<'h> {
     }
 }
 
-impl Hands for Hand<'_> {
+impl Hands for Migration<'_> {
     type Error = ShardError;
 
     async fn run(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ShardError> {
@@ -91,12 +91,12 @@ impl Hands for Hand<'_> {
         self.times.lock().begin_copy();
         handle.replica.engine.track(handover.slots.clone());
         let slots = Arc::new(handover.slots.clone());
-        let mut pace = Pace::new(handle);
+        let mut throttle = Throttle::new(handle);
         let mut sending: JoinSet<Sent> = JoinSet::new();
         let mut next = Some(Bookmark::default());
         while let Some(bookmark) = next {
-            let stride = pace.stride();
-            let exported = handle.view().export(&slots, &bookmark, stride.bytes);
+            let limits = throttle.limits();
+            let exported = handle.view().export(&slots, &bookmark, limits.bytes);
             let exported = exported.map_err(|error| failed(&error))?;
             // Not the time of the last entry, which may be long ago: keys would live longer by that.
             let now_ms = handle.now_ms();
@@ -126,7 +126,7 @@ impl Hands for Hand<'_> {
                 (sent, began.elapsed())
             });
             let mut slowest = None;
-            while let Some(sent) = match sending.len() >= stride.pieces {
+            while let Some(sent) = match sending.len() >= limits.in_flight {
                 true => sending.join_next().await,
                 false => sending.try_join_next(),
             } {
@@ -136,7 +136,7 @@ impl Hands for Hand<'_> {
                 slowest = slowest.max(Some(took));
             }
             if let Some(took) = slowest {
-                pace.rest(took).await;
+                throttle.pause(took).await;
             }
         }
         while let Some(sent) = sending.join_next().await {
@@ -160,7 +160,7 @@ impl Hands for Hand<'_> {
             let before = bytes;
             let value = view.get_page(key).ok().flatten();
             bytes += key.len() + value.map_or(0, |found| found.value.len());
-            before == 0 || bytes <= PIECE_BYTES
+            before == 0 || bytes <= CHANGES_BYTES_MAX
         });
         let count = few.count();
         let exported = view.export_keys(keys[..count].iter().map(|key| &**key));
@@ -239,7 +239,7 @@ pub(super) fn batch_of(id: u64, step: ShiftStep<'_>) -> Batch {
     batch
 }
 
-/// Whether the other group took a piece, and how long that took.
+/// Whether the other group took a batch, and how long that took.
 fn heard(sent: Result<Sent, JoinError>) -> Result<(bool, Duration), ExecuteError> {
     let (replies, took) = sent.unwrap_or((Err(ExecuteError::Unknown), Duration::ZERO));
     Ok((replies? == [Reply::Ok], took))
@@ -247,7 +247,7 @@ fn heard(sent: Result<Sent, JoinError>) -> Result<(bool, Duration), ExecuteError
 
 fn failed(error: &engine::EngineError) -> ExecuteError {
     tracing::error!(
-        "could not read records to hand them over: {}",
+        "could not read records to migrate them: {}",
         describe(error)
     );
     ExecuteError::NoLeader { leader: None }

@@ -14,9 +14,9 @@ use crate::clock;
 use crate::error::{ExecuteError, describe};
 use crate::ids::random;
 use crate::node::handle::ReplicaHandle;
-use crate::shards::migration::{Hand, ask_with_retries, batch_of};
-use crate::shards::pace::{Pace, handover_bytes};
+use crate::shards::migration::{Migration, ask_with_retries, batch_of};
 use crate::shards::progress::telling;
+use crate::shards::throttle::{Throttle, migration_bytes};
 use crate::shards::{Known, ShardError};
 
 /// So few slots may always go together.
@@ -60,8 +60,8 @@ impl<'h> Configurer for MigrationSource<'h> {
         random()
     }
 
-    async fn rest(&self, span: Duration) {
-        sleep(span).await;
+    async fn rest(&self, duration: Duration) {
+        sleep(duration).await;
     }
 }
 
@@ -81,11 +81,11 @@ impl Leader for MigrationSource<'_> {
     }
 
     async fn drop_records(&self, id: u64) -> Result<(), ShardError> {
-        let mut pace = Pace::new(self.0);
+        let mut throttle = Throttle::new(self.0);
         loop {
-            let (began, count_max) = (Instant::now(), pace.stride().dropped);
+            let (began, count_max) = (Instant::now(), throttle.limits().dropped);
             match self.shift(id, ShiftStep::Drop { count_max }).await? {
-                Reply::Integer(_) => pace.rest(began.elapsed()).await,
+                Reply::Integer(_) => throttle.pause(began.elapsed()).await,
                 _ => return Ok(()),
             }
         }
@@ -93,10 +93,10 @@ impl Leader for MigrationSource<'_> {
 
     fn slots_at_once(&self, held: usize) -> usize {
         // What has gone before is about to be dropped, and counts among the data until then.
-        let going = self.shifts().into_iter().map(|shift| shift.slots.len());
+        let going = self.shifts().into_iter().map(|it| it.slots.len());
         let with_data = held + going.sum::<usize>();
         let bytes_each = self.0.replica.engine.stats().data_bytes / (with_data as u64).max(1) + 1;
-        let slots = (handover_bytes(self.0) / bytes_each).max(SLOTS_LEAST);
+        let slots = (migration_bytes(self.0) / bytes_each).max(SLOTS_LEAST);
         usize::try_from(slots).unwrap_or(usize::MAX)
     }
 
@@ -104,13 +104,13 @@ impl Leader for MigrationSource<'_> {
         let Handover {
             slots, from, to, ..
         } = handover;
-        let hand = Hand::new(self.0);
-        let outcome = telling(self.0, handover, hand_over(&hand, handover)).await;
+        let migration = Migration::new(self.0);
+        let outcome = telling(self.0, handover, hand_over(&migration, handover)).await;
         self.0.replica.engine.track(SlotSet::default());
         let outcome = outcome?;
         match &outcome {
             Outcome::Moved => {
-                let waited = hand.pause().map_or_else(String::new, |pause| {
+                let waited = migration.pause().map_or_else(String::new, |pause| {
                     format!("; writes to them waited {} ms", pause.as_millis())
                 });
                 tracing::info!("slots {slots} went from {from} to {to}{waited}");

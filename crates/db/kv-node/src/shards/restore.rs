@@ -59,11 +59,11 @@ impl ReplicaHandle {
         if matches!(keys, Reply::Integer(count) if count > 0) {
             return Ok(keys);
         }
-        let halt = [b"restore ", &id.to_le_bytes()[..]].concat();
-        let begun = self.join_restore(id, state, &halt).await;
+        let barrier = [b"restore ", &id.to_le_bytes()[..]].concat();
+        let begun = self.join_restore(id, state, &barrier).await;
         if !matches!(begun, Ok(Reply::Ok)) {
             let groups = with_data(&self.certain_shards().await?.configuration);
-            self.resume(&halt, &groups).await?;
+            self.resume(&barrier, &groups).await?;
         }
         begun
     }
@@ -72,7 +72,7 @@ impl ReplicaHandle {
         &self,
         id: u64,
         state: &[u8],
-        halt: &[u8],
+        barrier: &[u8],
     ) -> Result<Reply, ExecuteError> {
         let machine = StateMachine::decode(state).map_err(|_| ExecuteError::Unknown)?;
         let mut others_state = BytesMut::new();
@@ -87,7 +87,7 @@ impl ReplicaHandle {
             if joined.is_empty() {
                 // A restore erases the decisions of transactions in flight, so they are drained
                 // first.
-                self.settle(halt, &groups).await?;
+                self.settle(barrier, &groups).await?;
             }
             let state = match *group {
                 HOME_GROUP => state,

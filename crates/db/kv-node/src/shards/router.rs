@@ -41,13 +41,13 @@ impl Router for Across<'_> {
         let groups = before.configuration.held_ranges().into_keys();
         let batches = groups.map(|group| (group, (batch.clone(), Vec::new())));
         let scattered = async {
-            let mut pieces = Vec::new();
+            let mut partials = Vec::new();
             for (_, outcome) in self.0.ask_all(batches.collect()).await {
-                pieces.push(outcome?.pop().ok_or(ExecuteError::Unknown)?);
+                partials.push(outcome?.pop().ok_or(ExecuteError::Unknown)?);
             }
             let has_moved = self.0.certain_shards().await?.version != before.version;
-            pieces.extend(has_moved.then_some(Reply::Error(ReplyError::Elsewhere)));
-            Ok(merge(command, pieces))
+            partials.extend(has_moved.then_some(Reply::Error(ReplyError::Elsewhere)));
+            Ok(merge(command, partials))
         };
         match scattered.await {
             // Some groups may have been cleared.

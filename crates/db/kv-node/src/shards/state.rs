@@ -38,7 +38,7 @@ pub(crate) struct Shards {
     pub(super) queues: Queues,
     pub(super) journeys: Journeys,
     /// Whether clients were there when slots last moved.
-    pub(super) had_company: AtomicBool,
+    pub(super) had_clients: AtomicBool,
     /// Held by the leader of a group here while it changes the configuration: of many at once only one would succeed.
     pub(super) turn: tokio::sync::Mutex<()>,
     /// Held while the members of group 0 change: see `sync_controller`.
@@ -56,7 +56,7 @@ impl Default for Shards {
             requests: requests::Requests::default(),
             queues: Queues::default(),
             journeys: Journeys::default(),
-            had_company: AtomicBool::new(true),
+            had_clients: AtomicBool::new(true),
             turn: tokio::sync::Mutex::default(),
             members: tokio::sync::Mutex::default(),
         }

@@ -7,7 +7,7 @@
 //!                       <--  its turn: one group after the other, in the order of their numbers, so that no two
 //!                            backups wait for each other
 //! ready                 -->
-//!                            halts all groups
+//!                            sets the write barrier
 //! the snapshot of that  -->  ..
 //! ```
 
@@ -30,7 +30,7 @@ use crate::ids::random;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::state::with_data;
 
-/// Attempts at a halt that all groups keep.
+/// Attempts at a write barrier that holds in all groups.
 const ATTEMPTS: usize = 3;
 
 /// How long a replica may take to write a checkpoint.
@@ -39,63 +39,67 @@ const PREPARING_MAX: Duration = Duration::from_secs(240);
 /// How long it may take to be ready then.
 const READY_MAX: Duration = Duration::from_secs(30);
 
-/// How long a replica waits for the halt at most.
-const HALT_MAX: Duration = Duration::from_secs(60);
+/// How long a replica waits for the barrier at most.
+const BARRIER_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Bytes of one piece, and pieces that wait.
-const PIECE_BYTES: usize = 256 << 10;
-pub(crate) const PIECES_MAX: usize = 8;
+/// Bytes of one chunk, and chunks that wait.
+const CHUNK_BYTES: usize = 256 << 10;
+pub(crate) const CHUNKS_MAX: usize = 8;
 
 /// What a replica sends; text where it can't go on.
-pub(crate) type Piece = Result<Bytes, Box<str>>;
+pub(crate) type Chunk = Result<Bytes, Box<str>>;
 
 /// The end of a replica.
 #[derive(Debug)]
 pub(crate) struct Source {
-    pub(crate) halt: Bytes,
+    pub(crate) barrier: Bytes,
     pub(crate) turn: oneshot::Receiver<()>,
-    pub(crate) pieces: mpsc::Sender<Piece>,
+    pub(crate) chunks: mpsc::Sender<Chunk>,
 }
 
 impl Source {
     /// Streams an engine's snapshot until the receiver is dropped.
     pub(crate) fn serve(self, engine: &dyn Engine) {
-        let Self { halt, turn, pieces } = self;
-        if let Err(error) = send(engine, &halt, turn, &pieces) {
-            drop(pieces.blocking_send(Err(error.to_string().into())));
+        let Self {
+            barrier,
+            turn,
+            chunks,
+        } = self;
+        if let Err(error) = send(engine, &barrier, turn, &chunks) {
+            drop(chunks.blocking_send(Err(error.to_string().into())));
         }
     }
 }
 
 fn send(
     engine: &dyn Engine,
-    halt: &[u8],
+    barrier: &[u8],
     turn: oneshot::Receiver<()>,
-    pieces: &mpsc::Sender<Piece>,
+    chunks: &mpsc::Sender<Chunk>,
 ) -> Result<(), EngineError> {
     engine.checkpoint()?;
     let data_bytes = engine.stats().data_bytes.to_le_bytes();
     let about = Bytes::copy_from_slice(&data_bytes);
-    if pieces.blocking_send(Ok(about)).is_err() || turn.blocking_recv().is_err() {
+    if chunks.blocking_send(Ok(about)).is_err() || turn.blocking_recv().is_err() {
         return Ok(());
     }
     let began = Instant::now();
     let mut wait = |waiting| match waiting {
-        Waiting::Ready => pieces.blocking_send(Ok(Bytes::new())).is_ok(),
+        Waiting::Ready => chunks.blocking_send(Ok(Bytes::new())).is_ok(),
         // Until then the engine writes no other checkpoint.
-        Waiting::Still => !pieces.is_closed() && began.elapsed() < HALT_MAX,
+        Waiting::Still => !chunks.is_closed() && began.elapsed() < BARRIER_WAIT_MAX,
     };
-    let Some(mut snapshot) = engine.snapshot_of_halt(halt, &mut wait)? else {
+    let Some(mut snapshot) = engine.snapshot_of_halt(barrier, &mut wait)? else {
         let text = "the write barrier was not reached in time, or a flush followed it";
-        drop(pieces.blocking_send(Err(text.into())));
+        drop(chunks.blocking_send(Err(text.into())));
         return Ok(());
     };
     loop {
-        let mut piece = Vec::with_capacity(PIECE_BYTES);
-        let mut some = snapshot.by_ref().take(PIECE_BYTES as u64);
-        let read = some.read_to_end(&mut piece);
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let mut some = snapshot.by_ref().take(CHUNK_BYTES as u64);
+        let read = some.read_to_end(&mut chunk);
         read.map_err(EngineError::SnapshotRead)?;
-        if piece.is_empty() || pieces.blocking_send(Ok(piece.into())).is_err() {
+        if chunk.is_empty() || chunks.blocking_send(Ok(chunk.into())).is_err() {
             return Ok(());
         }
     }
@@ -105,34 +109,34 @@ fn send(
 #[derive(Debug)]
 pub(crate) struct Supply {
     turn: Option<oneshot::Sender<()>>,
-    pieces: mpsc::Receiver<Piece>,
-    piece: Bytes,
+    chunks: mpsc::Receiver<Chunk>,
+    chunk: Bytes,
     /// About how many bytes of keys and values there are.
     pub(crate) data_bytes: u64,
 }
 
 impl Supply {
     /// Both ends.
-    fn new(halt: &Bytes) -> (Source, Self) {
+    fn new(barrier: &Bytes) -> (Source, Self) {
         let (turn, its_turn) = oneshot::channel();
-        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         let source = Source {
-            halt: halt.clone(),
+            barrier: barrier.clone(),
             turn: its_turn,
-            pieces: sender,
+            chunks: sender,
         };
         let supply = Self {
             turn: Some(turn),
-            pieces,
-            piece: Bytes::new(),
+            chunks,
+            chunk: Bytes::new(),
             data_bytes: 0,
         };
         (source, supply)
     }
 
-    async fn next(&mut self, span: Duration) -> Result<Bytes, SupplyError> {
-        match timeout(span, self.pieces.recv()).await {
-            Ok(Some(Ok(piece))) => Ok(piece),
+    async fn next(&mut self, duration: Duration) -> Result<Bytes, SupplyError> {
+        match timeout(duration, self.chunks.recv()).await {
+            Ok(Some(Ok(chunk))) => Ok(chunk),
             Ok(Some(Err(text))) => Err(SupplyError::Failed(text)),
             Ok(None) => Err(SupplyError::Failed("the node went away".into())),
             Err(_) => Err(SupplyError::Failed("it took too long".into())),
@@ -156,14 +160,14 @@ impl Supply {
 
 impl Read for Supply {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            self.piece = match self.pieces.blocking_recv() {
-                Some(piece) => piece.map_err(|text| io::Error::other(String::from(text)))?,
+        while self.chunk.is_empty() {
+            self.chunk = match self.chunks.blocking_recv() {
+                Some(chunk) => chunk.map_err(|text| io::Error::other(String::from(text)))?,
                 None => return Ok(0),
             };
         }
-        let count = self.piece.len().min(into.len());
-        self.piece.copy_to_slice(&mut into[..count]);
+        let count = self.chunk.len().min(into.len());
+        self.chunk.copy_to_slice(&mut into[..count]);
         Ok(count)
     }
 }
@@ -196,12 +200,12 @@ impl ReplicaHandle {
     pub(crate) async fn supplies(&self) -> Result<Vec<Supply>, SupplyError> {
         for _ in 0..ATTEMPTS {
             let id = [random().to_le_bytes(), random().to_le_bytes()].concat();
-            let halt = Bytes::from(id);
+            let barrier = Bytes::from(id);
             let groups = with_data(&self.certain_shards().await?.configuration);
             let mut preparing = JoinSet::new();
             for (nth, group) in groups.iter().copied().enumerate() {
-                let (handle, halt) = (self.clone(), halt.clone());
-                preparing.spawn(async move { (nth, handle.prepare(group, &halt).await) });
+                let (handle, barrier) = (self.clone(), barrier.clone());
+                preparing.spawn(async move { (nth, handle.prepare(group, &barrier).await) });
             }
             let mut prepared = preparing.join_all().await;
             prepared.sort_by_key(|(nth, _)| *nth);
@@ -210,7 +214,7 @@ impl ReplicaHandle {
             for supply in &mut supplies {
                 supply.ready().await?;
             }
-            if self.halt(&halt, &groups).await? {
+            if self.run_barrier(&barrier, &groups).await? {
                 return Ok(supplies);
             }
         }
@@ -218,9 +222,9 @@ impl ReplicaHandle {
     }
 
     /// Finds a replica of a group that has written down what it has.
-    async fn prepare(&self, group: GroupId, halt: &Bytes) -> Result<Supply, SupplyError> {
+    async fn prepare(&self, group: GroupId, barrier: &Bytes) -> Result<Supply, SupplyError> {
         if let Some(here) = self.of_group(group) {
-            let (source, mut supply) = Supply::new(halt);
+            let (source, mut supply) = Supply::new(barrier);
             let engine = Arc::clone(&here.replica.engine);
             spawn_blocking(move || source.serve(&*engine));
             supply.prepared().await?;
@@ -231,7 +235,7 @@ impl ReplicaHandle {
         let nodes: Vec<NodeId> = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
         let mut reason = "no node has it".into();
         for node in nodes {
-            let (source, mut supply) = Supply::new(halt);
+            let (source, mut supply) = Supply::new(barrier);
             let transport = self.transport.clone();
             self.transport
                 .spawn(async move { remote::fetch(&transport, node, group, source).await });

@@ -129,20 +129,20 @@ pub(super) fn split<'a>(
     }
     for (is_then, commands) in [(true, &transaction.then), (false, &transaction.otherwise)] {
         for (nth, command) in commands.iter().enumerate() {
-            let pieces = if command.is_keyspace_wide() {
+            let fragments = if command.is_keyspace_wide() {
                 let groups = placement.keyspace.keys();
                 groups.map(|group| (*group, command.clone())).collect()
             } else {
-                pieces(command, &group_of)?
+                split_command(command, &group_of)?
             };
-            for (group, piece) in pieces {
+            for (group, fragment) in fragments {
                 let share = shares.entry(group).or_default();
                 let (list, places) = if is_then {
                     (&mut share.part.then, &mut share.then)
                 } else {
                     (&mut share.part.otherwise, &mut share.otherwise)
                 };
-                list.push(piece);
+                list.push(fragment);
                 places.push(nth);
             }
         }
@@ -151,7 +151,7 @@ pub(super) fn split<'a>(
 }
 
 /// Splits a command by the groups of its keys. One without keys runs in the home group.
-fn pieces<'a>(
+fn split_command<'a>(
     command: &Command<'a>,
     group_of: &dyn Fn(&[u8]) -> GroupId,
 ) -> Option<BTreeMap<GroupId, Command<'a>>> {
@@ -196,7 +196,7 @@ pub(super) fn merge_replies(
     shares: &Shares<'_>,
     replies: Vec<Reply>,
 ) -> Option<TransactionReply> {
-    let mut pieces: BTreeMap<usize, Vec<Reply>> = BTreeMap::new();
+    let mut partials: BTreeMap<usize, Vec<Reply>> = BTreeMap::new();
     let mut succeeded = true;
     for (share, reply) in shares.values().zip(replies) {
         let Reply::Transaction(done) = reply else {
@@ -212,11 +212,11 @@ pub(super) fn merge_replies(
             return None;
         }
         for (nth, reply) in places.iter().zip(done.replies) {
-            pieces.entry(*nth).or_default().push(reply);
+            partials.entry(*nth).or_default().push(reply);
         }
     }
     let commands = transaction.branch(succeeded).iter().enumerate();
-    let replies = commands.map(|(nth, it)| merge(it, pieces.remove(&nth).unwrap_or_default()));
+    let replies = commands.map(|(nth, it)| merge(it, partials.remove(&nth).unwrap_or_default()));
     Some(TransactionReply {
         succeeded,
         replies: replies.collect(),
@@ -239,23 +239,23 @@ pub(super) fn limit_replies(commands: &[Command<'_>], replies: &mut [Reply]) {
     }
 }
 
-/// The reply to a command, from the replies of the groups that each ran a piece of it.
+/// The reply to a command, from the replies of the groups that each ran a part of it.
 #[must_use]
-pub fn merge(command: &Command<'_>, mut pieces: Vec<Reply>) -> Reply {
-    if let Some(at) = pieces.iter().position(|it| matches!(it, Reply::Error(_))) {
-        return pieces.swap_remove(at);
+pub fn merge(command: &Command<'_>, mut partials: Vec<Reply>) -> Reply {
+    if let Some(at) = partials.iter().position(|it| matches!(it, Reply::Error(_))) {
+        return partials.swap_remove(at);
     }
     match command {
         _ if command.is_count() || matches!(command, Command::Delete { .. }) => {
-            let counts = pieces.iter().map(|piece| match piece {
+            let counts = partials.iter().map(|partial| match partial {
                 Reply::Integer(count) => *count,
                 _ => 0,
             });
             Reply::Integer(counts.sum())
         }
-        Command::Keys { .. } => Reply::Listing(Box::new(concatenate(pieces))),
+        Command::Keys { .. } => Reply::Listing(Box::new(concatenate(partials))),
         Command::List(query) => {
-            let mut all = concatenate(pieces);
+            let mut all = concatenate(partials);
             all.items.sort_unstable_by(|a, b| a.key.cmp(&b.key));
             let page = ListPage::of_items(query, &all.items);
             Reply::Listing(Box::new(ListPage {
@@ -264,18 +264,18 @@ pub fn merge(command: &Command<'_>, mut pieces: Vec<Reply>) -> Reply {
                 time: all.time,
             }))
         }
-        _ => pieces.pop().unwrap_or(Reply::Ok),
+        _ => partials.pop().unwrap_or(Reply::Ok),
     }
 }
 
 /// The items of all pages, up to the first key after which some group has more.
 ///
 /// Each group counts its own time, so deadlines are converted to dates.
-fn concatenate(pieces: Vec<Reply>) -> ListPage {
+fn concatenate(partials: Vec<Reply>) -> ListPage {
     let mut all = ListPage::default();
     let (mut end, mut date_ms) = (None, 0);
-    for piece in pieces {
-        let Reply::Listing(mut page) = piece else {
+    for partial in partials {
+        let Reply::Listing(mut page) = partial else {
             continue;
         };
         if page.more {

@@ -73,7 +73,7 @@ fn the_rate_is_that_of_the_last_seconds() {
     let before = Progress::new(begun.number, 0);
     journey.begin(at(0), before, &begun, &handover, DATA_BYTES);
     let rate = |journey: &Journey, ms| journey.progress(at(ms), begun.number, 0).rate;
-    // A piece every ten milliseconds.
+    // A batch every ten milliseconds.
     for nth in 1..=3_000 {
         journey.copied(at(nth * 10), 1_000);
     }

@@ -202,9 +202,9 @@ fn test_progress_shutdown_5a() {
 }
 
 /// Counts how often a key can be read in a while, one read after the other.
-fn reads(story: &mut Story, key: &String, span: u64) -> Told<u64> {
+fn reads(story: &mut Story, key: &String, duration: u64) -> Told<u64> {
     let mut reads = 0;
-    let until = story.now_ms() + span;
+    let until = story.now_ms() + duration;
     while story.now_ms() < until {
         read(story, core::slice::from_ref(key), "here")?;
         reads += 1;

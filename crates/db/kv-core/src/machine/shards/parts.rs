@@ -101,7 +101,7 @@ impl StateMachine {
         let now_ms = self.time.now_ms();
         let shards = self.shards_mut();
         let is_held = shards.parts.contains_key(id);
-        if !is_held && shards.halt_at(now_ms).is_some() {
+        if !is_held && shards.barrier_at(now_ms).is_some() {
             return Ok(Reply::Error(ReplyError::Held));
         }
         if !is_held {

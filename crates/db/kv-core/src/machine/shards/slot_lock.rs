@@ -92,8 +92,8 @@ impl StateMachine {
     /// The slots outside `slots` that may have records here: served ones, and migrating ones.
     pub(crate) fn foreign_slots(&self, slots: &SlotSet) -> SlotSet {
         let mut foreign = self.slots().cloned().unwrap_or_else(SlotSet::all);
-        for passage in self.shards.iter().flat_map(|it| it.underway.values()) {
-            foreign.add(&passage.slots);
+        for participation in self.shards.iter().flat_map(|it| it.in_flight.values()) {
+            foreign.add(&participation.slots);
         }
         foreign.remove(slots);
         foreign

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! follow   group u64 | what u8 | from u64 | length u32 | prefix or shift u64 | hello's body     the first item
-//! answer   a piece with a place u64, then pieces with changes; or a refusal: code u8 | a number u64 | text
+//! answer   a batch with a place u64, then batches with changes; or a refusal: code u8 | a number u64 | text
 //! changes  through u64 | (revision u64 | length u32 | changes) ..
 //! ```
 
@@ -123,12 +123,12 @@ async fn ask_one(
 }
 
 impl Answers {
-    /// Tells what comes, a piece whenever it is asked for.
+    /// Tells what comes, a batch whenever it is asked for.
     pub(crate) async fn tell(mut self, teller: mpsc::Sender<Told>, mut asked: mpsc::Receiver<()>) {
         loop {
-            let piece = self.next().await;
-            let is_over = piece.is_err();
-            let told = teller.send((self.group, piece)).await;
+            let batch = self.next().await;
+            let is_over = batch.is_err();
+            let told = teller.send((self.group, batch)).await;
             if told.is_err() || is_over || asked.recv().await.is_none() {
                 return;
             }
@@ -219,13 +219,13 @@ pub(crate) async fn answer_follow(
                     writer.write_all(&place(watch.place().get())).await?;
                     loop {
                         writer.flush().await?;
-                        let piece = tokio::select! {
-                            piece = watch.next() => piece,
+                        let batch = tokio::select! {
+                            batch = watch.next() => batch,
                             // It says nothing more: it is gone.
                             _ = reader.next() => return Ok(()),
                         };
-                        match piece {
-                            Ok(piece) => writer.write_all(&put_piece(&piece)).await?,
+                        match batch {
+                            Ok(batch) => writer.write_all(&put_piece(&batch)).await?,
                             Err(error) => break Some(error.into()),
                         }
                     }

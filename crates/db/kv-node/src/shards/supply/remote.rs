@@ -1,7 +1,7 @@
 //! A group's snapshot from another node, on a connection of its own: it is long, and nothing else may wait behind it.
 //!
-//! The requester sends its hello and its request in one item. The replies are the pieces of
-//! `shards::supply`; an empty piece from the requester says that it is this replica's turn.
+//! The requester sends its hello and its request in one item. The replies are the chunks of
+//! `shards::supply`; an empty chunk from the requester says that it is this replica's turn.
 
 use bytes::{BufMut, Bytes};
 use listen::{ReadHalf, WriteHalf};
@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
 use crate::node::handle::ReplicaHandle;
-use crate::shards::supply::{PIECES_MAX, Piece, Source};
+use crate::shards::supply::{CHUNKS_MAX, Chunk, Source};
 use crate::transport::frame::{
     FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, put_chunk, take_chunk, take_u64,
 };
@@ -20,10 +20,10 @@ use crate::transport::stream::open;
 
 /// Gets a group's snapshot from another node, for `source` to pass on.
 pub(crate) async fn fetch(transport: &Transport, node: NodeId, group: GroupId, source: Source) {
-    let pieces = source.pieces.clone();
+    let chunks = source.chunks.clone();
     if let Err(error) = ask(transport, node, group, source).await {
         // The requester may be gone.
-        drop(pieces.send(Err(format!("{node}: {error}").into())).await);
+        drop(chunks.send(Err(format!("{node}: {error}").into())).await);
     }
 }
 
@@ -33,29 +33,33 @@ async fn ask(
     group: GroupId,
     source: Source,
 ) -> Result<(), FrameError> {
-    let Source { halt, turn, pieces } = source;
+    let Source {
+        barrier,
+        turn,
+        chunks,
+    } = source;
     let mut item = ItemBuilder::new(Kind::Fetch);
     item.body().put_u64_le(group.get());
-    put_chunk(item.body(), &halt);
+    put_chunk(item.body(), &barrier);
     item.body()
         .put_slice(&transport.hello(node)[HEADER_BYTES..]);
     let (mut reader, mut writer) = open(transport, node, item.finish()).await?;
-    if !pass_on(&mut reader, &pieces).await? || turn.await.is_err() {
+    if !pass_on(&mut reader, &chunks).await? || turn.await.is_err() {
         return Ok(());
     }
-    writer.write_all(&piece(&[])).await?;
+    writer.write_all(&chunk(&[])).await?;
     writer.flush().await?;
-    while pass_on(&mut reader, &pieces).await? {}
+    while pass_on(&mut reader, &chunks).await? {}
     Ok(())
 }
 
-/// Passes on one piece; false at the end. Who reads the snapshot notices if that came too early.
+/// Passes on one chunk; false at the end. Who reads the snapshot notices if that came too early.
 async fn pass_on(
     reader: &mut ItemReader<ReadHalf>,
-    pieces: &mpsc::Sender<Piece>,
+    chunks: &mpsc::Sender<Chunk>,
 ) -> Result<bool, FrameError> {
     match reader.next().await {
-        Ok((Kind::Piece, body)) => Ok(pieces.send(Ok(body)).await.is_ok()),
+        Ok((Kind::Piece, body)) => Ok(chunks.send(Ok(body)).await.is_ok()),
         Ok((Kind::Refusal, text)) => {
             let text = String::from_utf8_lossy(&text);
             Err(FrameError::Refused(text.into()))
@@ -68,7 +72,7 @@ async fn pass_on(
     }
 }
 
-fn piece(bytes: &[u8]) -> Bytes {
+fn chunk(bytes: &[u8]) -> Bytes {
     let mut item = ItemBuilder::new(Kind::Piece);
     item.body().put_slice(bytes);
     item.finish()
@@ -88,31 +92,31 @@ pub(crate) async fn answer_fetch(
     mut writer: WriteHalf,
 ) -> Result<(), FrameError> {
     let group = GroupId::new(take_u64(&mut body)?);
-    let halt = take_chunk(&mut body)?;
+    let barrier = take_chunk(&mut body)?;
     if let Err(error) = home.transport.check_hello(Kind::Hello, body, None) {
         writer.write_all(&refusal(&error.to_string())).await?;
         writer.shutdown().await?;
         return Err(error);
     }
     let (turn, its_turn) = oneshot::channel();
-    let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
+    let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
     let source = Source {
-        halt,
+        barrier,
         turn: its_turn,
-        pieces: sender,
+        chunks: sender,
     };
     match home.of_group(group) {
         Some(handle) => drop(spawn_blocking(move || {
             source.serve(&*handle.replica.engine);
         })),
-        None => drop(source.pieces.try_send(Err("it has no replica".into()))),
+        None => drop(source.chunks.try_send(Err("it has no replica".into()))),
     }
     let mut turn = Some(turn);
     loop {
         tokio::select! {
-            next = pieces.recv() => match next {
+            next = chunks.recv() => match next {
                 Some(Ok(bytes)) => {
-                    writer.write_all(&piece(&bytes)).await?;
+                    writer.write_all(&chunk(&bytes)).await?;
                     writer.flush().await?;
                 }
                 Some(Err(text)) => {

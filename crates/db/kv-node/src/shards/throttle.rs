@@ -19,71 +19,71 @@ const USUAL: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Clients are assumed for this long at the start, which is enough to see a request under load.
-const COMPANY_ASSUMED: Duration = Duration::from_millis(4);
+const CLIENTS_ASSUMED: Duration = Duration::from_millis(4);
 
 /// For so long after a request, more are expected.
-const COMPANY_STAYS: Duration = Duration::from_millis(50);
+const CLIENTS_EXPECTED: Duration = Duration::from_millis(50);
 
 /// How much is done in one entry. Others wait while it is applied, and every entry costs a sync.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stride {
+pub(super) struct Limits {
     /// Bytes of records that are copied.
     pub(super) bytes: usize,
     /// The number of such entries in flight.
-    pub(super) pieces: usize,
+    pub(super) in_flight: usize,
     /// Records that are dropped.
     pub(super) dropped: u64,
 }
 
-impl Stride {
+impl Limits {
     /// About a millisecond of a Raft thread. With so few entries in flight, the rate falls as the
     /// commit latency rises. Records must be dropped as fast as they are copied, because the next
     /// slots wait for that.
-    const SHORT: Self = Self {
+    const LOADED: Self = Self {
         bytes: 128 << 10,
-        pieces: 2,
+        in_flight: 2,
         dropped: 2_560,
     };
     /// Batches of twice this size cost more CPU time.
-    const LONG: Self = Self {
+    const IDLE: Self = Self {
         bytes: 256 << 10,
-        pieces: 16,
+        in_flight: 16,
         dropped: 4_096,
     };
 }
 
-/// About how much data is handed over at once. What clients write to it while it is copied has to be noted, and is sent twice.
-pub(super) fn handover_bytes(handle: &ReplicaHandle) -> u64 {
-    match handle.node().shards.had_company.load(Ordering::Relaxed) {
+/// About how much data migrates at once. What clients write to it while it is copied has to be noted, and is sent twice.
+pub(super) fn migration_bytes(handle: &ReplicaHandle) -> u64 {
+    match handle.node().shards.had_clients.load(Ordering::Relaxed) {
         true => 8 << 20,
         false => 32 << 20,
     }
 }
 
 /// The throttle of one migration.
-pub(super) struct Pace<'h> {
+pub(super) struct Throttle<'h> {
     handle: &'h ReplicaHandle,
     /// What changes when clients ask this node for anything.
     turn: u32,
     /// From where on it isn't known whether clients of any node have written to this group.
     revision: LogIndex,
     /// Until then there are clients.
-    company_until: Instant,
-    added: Added,
+    clients_until: Instant,
+    delay: QueueingDelay,
 }
 
-impl<'h> Pace<'h> {
+impl<'h> Throttle<'h> {
     pub(super) fn new(handle: &'h ReplicaHandle) -> Self {
         Self {
             handle,
             turn: handle.node().shards.requests.turn(),
             revision: handle.replica.engine.history().next(),
-            company_until: Instant::now() + COMPANY_ASSUMED,
-            added: Added::default(),
+            clients_until: Instant::now() + CLIENTS_ASSUMED,
+            delay: QueueingDelay::default(),
         }
     }
 
-    fn has_company(&mut self) -> bool {
+    fn has_clients(&mut self) -> bool {
         let (shared, now) = (&self.handle.replica, Instant::now());
         let (turn, history) = (shared.node.shards.requests.turn(), shared.engine.history());
         let changes = history.since(mem::replace(&mut self.revision, history.next()), 1);
@@ -94,33 +94,33 @@ impl<'h> Pace<'h> {
         });
         let is_seen = mem::replace(&mut self.turn, turn) != turn || !is_unchanged;
         if is_seen {
-            self.company_until = now + COMPANY_STAYS;
+            self.clients_until = now + CLIENTS_EXPECTED;
         }
-        let has_company = now < self.company_until;
+        let has_clients = now < self.clients_until;
         // The initial assumption is no evidence for the next migration.
-        if is_seen || !has_company {
+        if is_seen || !has_clients {
             shared
                 .node
                 .shards
-                .had_company
+                .had_clients
                 .store(is_seen, Ordering::Relaxed);
         }
-        has_company
+        has_clients
     }
 
     /// How much the next entry may do.
-    pub(super) fn stride(&mut self) -> Stride {
-        if self.has_company() {
-            Stride::SHORT
+    pub(super) fn limits(&mut self) -> Limits {
+        if self.has_clients() {
+            Limits::LOADED
         } else {
-            Stride::LONG
+            Limits::IDLE
         }
     }
 
     /// Pauses if there are clients and the last entry, which `took` so long, was delayed.
-    pub(super) async fn rest(&mut self, took: Duration) {
-        let pause = self.added.pause_after(took);
-        if !pause.is_zero() && self.has_company() {
+    pub(super) async fn pause(&mut self, took: Duration) {
+        let pause = self.delay.pause_after(took);
+        if !pause.is_zero() && self.has_clients() {
             sleep(pause).await;
         }
     }
@@ -128,18 +128,18 @@ impl<'h> Pace<'h> {
 
 /// What others add to the time that an entry takes.
 #[derive(Debug)]
-struct Added {
+struct QueueingDelay {
     /// What the fastest entry took.
     fastest: Duration,
 }
 
-impl Default for Added {
+impl Default for QueueingDelay {
     fn default() -> Self {
         Self { fastest: USUAL }
     }
 }
 
-impl Added {
+impl QueueingDelay {
     /// Twice what others added.
     fn pause_after(&mut self, took: Duration) -> Duration {
         self.fastest = self.fastest.min(took);
@@ -155,11 +155,11 @@ mod tests {
     #[test]
     fn the_pause_grows_with_what_others_add() {
         let ms = Duration::from_millis;
-        let mut added = Added::default();
+        let mut delay = QueueingDelay::default();
         for (took, pause) in [(8, 0), (4, 0), (8, 0), (20, 24), (5, 0), (900, 250)] {
-            assert_eq!(added.pause_after(ms(took)), ms(pause), "{took}");
+            assert_eq!(delay.pause_after(ms(took)), ms(pause), "{took}");
         }
         // The first one may be among others already.
-        assert_eq!(Added::default().pause_after(ms(50)), ms(60));
+        assert_eq!(QueueingDelay::default().pause_after(ms(50)), ms(60));
     }
 }

@@ -12,13 +12,13 @@ const SLOTS: usize = SLOT_COUNT as usize;
 
 /// Migration numbers by slot; 0 stands for none.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct LastShifts {
+pub(crate) struct LastMigrations {
     /// The exclusive end of each run, and its number. Adjacent runs differ, and the last one ends
     /// at [`SLOTS`].
     runs: Vec<(usize, u64)>,
 }
 
-impl LastShifts {
+impl LastMigrations {
     pub(crate) fn of(&self, slot: u16) -> u64 {
         let run = self
             .runs
@@ -57,7 +57,7 @@ impl LastShifts {
         let mut last = Self { runs: Vec::new() };
         for _ in 0..take_number(input, "runs of slots")? {
             let length = take_number(input, "a run of slots")?;
-            let id = take_number(input, "a shift")?;
+            let id = take_number(input, "a migration")?;
             let length = usize::try_from(length).unwrap_or(usize::MAX);
             if length > SLOTS - last.end() {
                 let (what, value) = ("run of slots", length as u64);
@@ -86,7 +86,7 @@ impl LastShifts {
     }
 }
 
-impl Default for LastShifts {
+impl Default for LastMigrations {
     fn default() -> Self {
         Self {
             runs: vec![(SLOTS, 0)],
@@ -100,14 +100,14 @@ mod tests {
 
     #[test]
     fn runs_split_merge_and_round_trip() {
-        let mut last = LastShifts::default();
+        let mut last = LastMigrations::default();
         last.set(&(10_u16..20).collect(), 1);
         last.set(&(15_u16..SLOT_COUNT).collect(), 2);
         let ids = [9, 10, 14, 15, SLOT_COUNT - 1].map(|slot| last.of(slot));
         assert_eq!(ids, [0, 1, 1, 2, 2]);
         let mut bytes = BytesMut::new();
         last.encode(&mut bytes);
-        assert_eq!(LastShifts::decode(&mut &bytes[..]).unwrap(), last);
+        assert_eq!(LastMigrations::decode(&mut &bytes[..]).unwrap(), last);
         last.set(&(10_u16..15).collect(), 2);
         assert_eq!(last.runs, [(10, 0), (SLOTS, 2)]);
         assert!(last.contains(2) && !last.contains(1));
