@@ -36,13 +36,14 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// About a millisecond of a Raft thread. With so few entries in flight, the rate falls as the
-    /// commit latency rises. Records must be dropped as fast as they are copied, because the next
-    /// slots wait for that.
+    /// Less than a millisecond of a Raft thread. With so few entries in flight, the rate falls as
+    /// the commit latency rises. Twice the size is faster, but on saturated CPUs it multiplies the
+    /// p99 of clients. Records must be dropped as fast as they are copied, because the next slots
+    /// wait for that.
     const LOADED: Self = Self {
-        bytes: 128 << 10,
+        bytes: 64 << 10,
         in_flight: 2,
-        dropped: 2_560,
+        dropped: 1_536,
     };
     /// Batches of twice this size cost more CPU time.
     const IDLE: Self = Self {
@@ -55,7 +56,7 @@ impl Limits {
 /// About how much data migrates at once. What clients write to it while it is copied has to be noted, and is sent twice.
 pub(super) fn migration_bytes(handle: &ReplicaHandle) -> u64 {
     match handle.node().shards.had_clients.load(Ordering::Relaxed) {
-        true => 8 << 20,
+        true => 16 << 20,
         false => 32 << 20,
     }
 }
