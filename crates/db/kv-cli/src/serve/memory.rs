@@ -49,7 +49,8 @@ pub(super) async fn start_small<T>(start: impl Future<Output = T>) -> T {
     start.await
 }
 
-/// Runs forever.
+/// Runs forever. Only log entries with data count towards a burst: adding a thousand groups writes
+/// 200 MB of configurations, and leaves the heap mostly empty.
 pub(super) async fn manage(node: &Handle) {
     let (mut bursts, mut ticks) = (Bursts::NONE, interval(INTERVAL));
     allocator::allow_huge_pages(false);

@@ -38,7 +38,7 @@ pub(crate) struct Shards {
     pub(super) queues: Queues,
     pub(super) journeys: Journeys,
     /// Whether clients were there when slots last moved.
-    pub(super) had_company: AtomicBool,
+    pub(super) had_clients: AtomicBool,
     /// Held by the leader of a group here while it changes the configuration: of many at once only one would succeed.
     pub(super) turn: tokio::sync::Mutex<()>,
     /// Held while the members of group 0 change: see `sync_controller`.
@@ -56,7 +56,7 @@ impl Default for Shards {
             requests: requests::Requests::default(),
             queues: Queues::default(),
             journeys: Journeys::default(),
-            had_company: AtomicBool::new(true),
+            had_clients: AtomicBool::new(true),
             turn: tokio::sync::Mutex::default(),
             members: tokio::sync::Mutex::default(),
         }
@@ -155,7 +155,7 @@ fn has_everything(view: &ReadView<'_>) -> bool {
 
 /// The groups that have slots or are about to get some, and the home group, which is the first.
 pub(super) fn with_data(configuration: &Configuration) -> Vec<GroupId> {
-    let mut groups: BTreeSet<_> = configuration.held_by_each().into_keys().collect();
+    let mut groups: BTreeSet<_> = configuration.held_ranges().into_keys().collect();
     groups.extend(configuration.handovers.iter().map(|it| it.to));
     groups.insert(HOME_GROUP);
     groups.into_iter().collect()

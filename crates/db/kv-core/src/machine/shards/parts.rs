@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::slot_lock::{Scoped, SlotLock};
-use super::{Held, Shards, for_each_unlocked_key};
+use super::{Held, PREFETCHED_MAX, Shards, for_each_key, for_each_unlocked_key};
 use crate::codec::shards::{put_intent, take_intent};
 use crate::codec::transaction::put_transaction;
 use crate::command::Command;
@@ -101,7 +101,7 @@ impl StateMachine {
         let now_ms = self.time.now_ms();
         let shards = self.shards_mut();
         let is_held = shards.parts.contains_key(id);
-        if !is_held && shards.halt_at(now_ms).is_some() {
+        if !is_held && shards.barrier_at(now_ms).is_some() {
             return Ok(Reply::Error(ReplyError::Held));
         }
         if !is_held {
@@ -187,6 +187,11 @@ impl StateMachine {
             then: commands,
             ..Transaction::default()
         };
+        let mut keys = Vec::new();
+        for_each_key(&run, |key| {
+            keys.extend((keys.len() < PREFETCHED_MAX).then(|| table.key(key)));
+        });
+        table.prefetch(&keys);
         // Every replica keeps the answer.
         let mut reply = match &lock {
             Some(lock) => self.run_scoped(table, &run, lock)?,
