@@ -297,11 +297,11 @@ impl FjallEngine {
 }
 
 /// Sorts by slot in linear time.
-fn sorted_by_slot(pieces: ChangedList) -> Vec<Changed> {
+fn sorted_by_slot(chunks: ChangedList) -> Vec<Changed> {
     let mut starts = vec![0_usize; usize::from(SLOT_COUNT) + 1];
     let mut yielder = Yielder::default();
-    for piece in &pieces {
-        for at in piece {
+    for chunk in &chunks {
+        for at in chunk {
             starts[usize::from(at.slot()) + 1] += 1;
         }
         yielder.yield_if_due();
@@ -310,8 +310,8 @@ fn sorted_by_slot(pieces: ChangedList) -> Vec<Changed> {
         starts[slot] += starts[slot - 1];
     }
     let mut sorted = vec![Changed::default(); starts[starts.len() - 1]];
-    for piece in pieces {
-        for at in piece {
+    for chunk in chunks {
+        for at in chunk {
             let place = &mut starts[usize::from(at.slot())];
             sorted[*place] = at;
             *place += 1;
@@ -329,11 +329,11 @@ mod tests {
     fn sorting_by_slot_keeps_everything() {
         let mut prng = stdx::Prng::from_seed(3);
         let mut draw = |hash| Changed::new(u16::try_from(prng.below(50)).unwrap(), hash);
-        let pieces = vec![
+        let chunks = vec![
             (0..600).map(&mut draw).collect(),
             (600..1_000).map(draw).collect(),
         ];
-        let sorted = sorted_by_slot(pieces);
+        let sorted = sorted_by_slot(chunks);
         assert!(sorted.is_sorted_by_key(|at| at.slot()));
         let mut hashes: Vec<_> = sorted.iter().map(|at| at.hash()).collect();
         hashes.sort_unstable();

@@ -89,7 +89,7 @@ pub trait Engine: Send + Sync {
     /// When storage fails.
     fn snapshot_of_halt(
         &self,
-        halt: &[u8],
+        barrier: &[u8],
         wait: &mut dyn FnMut(Waiting) -> bool,
     ) -> Result<Option<Box<dyn SnapshotSource>>, EngineError>;
 

@@ -70,7 +70,7 @@ pub struct FjallEngine {
     checkpoint_index: AtomicU64,
     checkpoints: AtomicU64,
     history: History,
-    /// Who waits for a halt to take a snapshot of it. Has the checkpoint lock.
+    /// Who waits for a barrier to take a snapshot of it. Has the checkpoint lock.
     barriers: Rendezvous<Cut<ChangedList>>,
 }
 
@@ -243,9 +243,9 @@ impl FjallEngine {
         self.evict_some(&mut state, &mut applier.evict_at);
         let hides = (was_restoring, state.machine.is_restoring());
         if self.barriers.is_open()
-            && let Some(halt) = state.machine.halt().map(<[u8]>::to_vec)
+            && let Some(barrier) = state.machine.halt().map(<[u8]>::to_vec)
         {
-            self.barriers.arrive(&halt, || Cut::new(&mut state));
+            self.barriers.arrive(&barrier, || Cut::new(&mut state));
         }
         let lacks_index = core::mem::take(&mut state.store.lacks_index);
         drop(state);
@@ -551,14 +551,14 @@ impl Engine for FjallEngine {
 
     fn snapshot_of_halt(
         &self,
-        halt: &[u8],
+        barrier: &[u8],
         wait: &mut dyn FnMut(Waiting) -> bool,
     ) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
         let mut checkpoint = self.checkpoint.lock();
         self.check_poisoned()?;
         // Then there is little to write of the moment itself.
         self.poison_on_error(self.checkpoint_locked(&mut checkpoint))?;
-        let Some(cut) = self.barriers.wait_for(halt, wait) else {
+        let Some(cut) = self.barriers.wait_for(barrier, wait) else {
             return Ok(None);
         };
         let written = self.write_down(&mut checkpoint, &cut.sorted());

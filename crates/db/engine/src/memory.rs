@@ -29,9 +29,9 @@ pub struct MemoryEngine {
     state: RwLock<State>,
     changes: Mutex<Recording>,
     history: History,
-    /// Who waits for a halt, one at a time.
+    /// Who waits for a barrier, one at a time.
     barriers: Rendezvous<snapshot::Buffered>,
-    halt: Mutex<()>,
+    barrier: Mutex<()>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -61,7 +61,7 @@ impl MemoryEngine {
             changes: Mutex::default(),
             history: History::new(Options::default().history_bytes_max, LogIndex::ZERO),
             barriers: Rendezvous::default(),
-            halt: Mutex::default(),
+            barrier: Mutex::default(),
         }
     }
 }
@@ -123,8 +123,8 @@ impl Engine for MemoryEngine {
         state.machine.apply_entry(&mut records, payload, replies)?;
         (state.applied, state.applied_term) = (index, term);
         let hides = (was_restoring, state.machine.is_restoring());
-        if let Some(halt) = state.machine.halt() {
-            self.barriers.arrive(halt, || state.snapshot());
+        if let Some(barrier) = state.machine.halt() {
+            self.barriers.arrive(barrier, || state.snapshot());
         }
         drop(guard);
         self.history.publish(&changes.finish(index, hides));
@@ -151,11 +151,11 @@ impl Engine for MemoryEngine {
 
     fn snapshot_of_halt(
         &self,
-        halt: &[u8],
+        barrier: &[u8],
         wait: &mut dyn FnMut(Waiting) -> bool,
     ) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
-        let _one_at_a_time = self.halt.lock();
-        let found = self.barriers.wait_for(halt, wait);
+        let _one_at_a_time = self.barrier.lock();
+        let found = self.barriers.wait_for(barrier, wait);
         Ok(found.map(|snapshot| Box::new(snapshot) as Box<dyn SnapshotSource>))
     }
 

@@ -1,7 +1,7 @@
 //! Incremental syncing of the LSM's growing tables, and gradual removal of obsolete ones.
 //!
 //! The LSM syncs a table once it is complete, and a log on the same disk then waits behind tens of
-//! megabytes. Syncing in pieces, with pauses, avoids that. The file of a table that compaction has
+//! megabytes. Syncing in chunks, with pauses, avoids that. The file of a table that compaction has
 //! replaced is kept open here and truncated gradually ([`files::let_go`]).
 //!
 //! Durability does not depend on this: the LSM syncs its tables before it uses them. It also sees
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// How often tables are looked at while they are merged.
 const LOOK: Duration = Duration::from_millis(5);
 /// Pieces that are synced together in a hurry.
-const HURRIED_PIECES: usize = 8;
+const HURRIED_CHUNKS: usize = 8;
 /// Files that are held at once. With more tables than this, some go at once.
 const HELD_MAX: usize = 256;
 
@@ -57,8 +57,8 @@ impl PacedSync {
     /// So much was written to a table. Now and then this waits for the disk, and then rests unless it `hurries`.
     pub(crate) fn wrote(&mut self, bytes: usize, hurries: bool) {
         self.waiting += bytes;
-        let pieces = if hurries { HURRIED_PIECES } else { 1 };
-        if self.waiting < pieces * files::PIECE_BYTES {
+        let chunks = if hurries { HURRIED_CHUNKS } else { 1 };
+        if self.waiting < chunks * files::PIECE_BYTES {
             return;
         }
         self.waiting = 0;

@@ -13,7 +13,7 @@ use crate::error::EngineError;
 use crate::snapshot::{Header, SnapshotReader, SnapshotSource, Writer, damaged};
 
 /// The bytes that are made ready at once, about.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// The snapshot of all groups.
 pub struct Union<R> {
@@ -69,7 +69,7 @@ impl<R: Read> Union<R> {
         };
         let now_ms = self.header.machine.now_ms();
         let mut bytes = 0;
-        while bytes < PIECE_BYTES {
+        while bytes < CHUNK_BYTES {
             let parts = self.parts.iter_mut().filter(|part| part.next.is_some());
             let Some(part) = parts.min_by_key(|part| part.next) else {
                 self.ready = io::Cursor::new(writer.finish());

@@ -73,10 +73,10 @@ pub struct Recording {
     /// The values that `changes` lacks.
     deferred: Vec<Deferred>,
     chains: Chains,
-    /// The unused rest of the current piece. See [`PIECE_BYTES`].
-    piece: BytesMut,
-    /// The size of that piece. It doubles, so that a group with few changes takes little memory.
-    piece_bytes: usize,
+    /// The unused rest of the current chunk. See [`CHUNK_BYTES`].
+    chunk: BytesMut,
+    /// The size of that chunk. It doubles, so that a group with few changes takes little memory.
+    chunk_bytes: usize,
     events: EventFilter,
     /// The writes to slots that a migration is copying.
     touched: Option<Box<Touched>>,
@@ -112,8 +112,8 @@ const VALUE_LENGTH_AT: usize = 1 + 8 + 4;
 const FRONT: usize = VALUE_LENGTH_AT + 4;
 
 /// Entries with at most [`SHARED_BYTES_MAX`] of changes share pieces of memory up to this size.
-const PIECE_BYTES: usize = 64 << 10;
-const SHARED_BYTES_MAX: usize = PIECE_BYTES / 16;
+const CHUNK_BYTES: usize = 64 << 10;
+const SHARED_BYTES_MAX: usize = CHUNK_BYTES / 16;
 
 /// A buffer up to this capacity is reused for the next entry.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
@@ -245,12 +245,12 @@ impl Recording {
         let changes = if self.changes.len() > SHARED_BYTES_MAX {
             Bytes::copy_from_slice(&self.changes)
         } else {
-            if self.piece.capacity() < self.changes.len() {
-                self.piece_bytes = (2 * self.piece_bytes).clamp(self.changes.len(), PIECE_BYTES);
-                self.piece = BytesMut::with_capacity(self.piece_bytes);
+            if self.chunk.capacity() < self.changes.len() {
+                self.chunk_bytes = (2 * self.chunk_bytes).clamp(self.changes.len(), CHUNK_BYTES);
+                self.chunk = BytesMut::with_capacity(self.chunk_bytes);
             }
-            self.piece.extend_from_slice(&self.changes);
-            self.piece.split().freeze()
+            self.chunk.extend_from_slice(&self.changes);
+            self.chunk.split().freeze()
         };
         self.changes.clear();
         (changes, deferred)

@@ -108,7 +108,7 @@ pub(crate) fn execute<T: Table>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::opcode::{FENCED, ONCE, PART, READ, RESTORE, SHIFT, SYSTEM, TRANSACTION};
+    use crate::opcode::{FENCED, MIGRATION, ONCE, PART, READ, RESTORE, SYSTEM, TRANSACTION};
 
     #[test]
     fn no_opcode_is_used_twice() {
@@ -117,7 +117,7 @@ mod tests {
             ONCE,
             FENCED,
             SYSTEM,
-            SHIFT,
+            MIGRATION,
             PART,
             READ,
             RESTORE,

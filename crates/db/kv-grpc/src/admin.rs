@@ -9,7 +9,7 @@ use raft::Zone;
 use stdx::NodeId;
 use tonic::{Request, Response, Status};
 
-use super::backup::{self, Backups, Pieces};
+use super::backup::{self, Backups, Chunks};
 use super::deadline::within;
 use super::guard::allow;
 use super::{lease, status};
@@ -144,9 +144,9 @@ impl pb::admin_server::Admin for AdminService {
         .await
     }
 
-    type BackupStream = Pieces;
+    type BackupStream = Chunks;
 
-    async fn backup(&self, request: Request<pb::BackupRequest>) -> Answer<Pieces> {
+    async fn backup(&self, request: Request<pb::BackupRequest>) -> Answer<Chunks> {
         allow(&self.handle, ADMINISTRATION)?;
         let pieces = self.backups.begin(&self.handle, request.into_inner());
         pieces.await.map(Response::new)

@@ -29,19 +29,19 @@ use super::status;
 
 /// Backups that a node sends at once: each keeps old data on its disk.
 const BACKUPS_MAX: usize = 2;
-/// The size of one piece: a block of the backup file, so that the client need not reassemble it.
-const PIECE_BYTES: usize = 256 << 10;
-/// While others write, one piece goes in so much time, which makes 135 MB/s: in short bursts that they hardly wait for.
-const PIECE_PERIOD: Duration = Duration::from_micros(1_940);
+/// The size of one chunk: a block of the backup file, so that the client need not reassemble it.
+const CHUNK_BYTES: usize = 256 << 10;
+/// While others write, one chunk goes in so much time, which makes 135 MB/s: in short bursts that they hardly wait for.
+const CHUNK_PERIOD: Duration = Duration::from_micros(1_940);
 /// So long after a write more are expected, and so much of a delay is made up for.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
 /// Pieces that wait for the client.
-const PIECES_MAX: usize = 8;
+const CHUNKS_MAX: usize = 8;
 /// The niceness of a backup's thread. Under CPU contention it gets about a quarter of a request
 /// thread's share.
 const NICENESS: i32 = 5;
 
-pub(super) type Pieces = Revocable<ReceiverStream<Result<pb::BackupResponse, Status>>>;
+pub(super) type Chunks = Revocable<ReceiverStream<Result<pb::BackupResponse, Status>>>;
 
 /// The backups of a node.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl Backups {
         &self,
         handle: &Handle,
         request: pb::BackupRequest,
-    ) -> Result<Pieces, Status> {
+    ) -> Result<Chunks, Status> {
         if request.stale && handle.database().is_sharded() {
             let text = "of several groups, only what all of them have at one moment can be backed up: not --stale";
             return Err(failed(Code::FailedPrecondition, text, "SHARDED"));
@@ -84,14 +84,14 @@ impl Backups {
         }
         let data = handle.admin().backup().await;
         let data = data.map_err(|error| of_supply(&error, handle))?;
-        let (pieces, receiver) = mpsc::channel(PIECES_MAX);
+        let (chunks, receiver) = mpsc::channel(CHUNKS_MAX);
         let sending = Sending {
             begun: pb::BackupBegun {
                 cluster_id: format!("{:016x}", handle.monitor().cluster_id()),
                 node_id: handle.monitor().node_id().get(),
                 ..pb::BackupBegun::default()
             },
-            pieces,
+            chunks,
             monitor: handle.monitor().clone(),
             closing: self.closing.clone(),
             _permit: permit,
@@ -120,7 +120,7 @@ impl Backups {
 /// A backup being sent.
 struct Sending {
     begun: pb::BackupBegun,
-    pieces: mpsc::Sender<Result<pb::BackupResponse, Status>>,
+    chunks: mpsc::Sender<Result<pb::BackupResponse, Status>>,
     closing: watch::Receiver<bool>,
     monitor: Monitor,
     _permit: OwnedSemaphorePermit,
@@ -131,7 +131,7 @@ impl Sending {
         let sent = self.send(data);
         if let Err(status) = sent {
             // The client may be gone, which is fine.
-            drop(self.pieces.blocking_send(Err(status)));
+            drop(self.chunks.blocking_send(Err(status)));
         }
     }
 
@@ -150,24 +150,24 @@ impl Sending {
                 let text = "the node is shutting down: begin again at another one";
                 return Err(failed(Code::Unavailable, text, "SHUTTING_DOWN"));
             }
-            let mut data = Vec::with_capacity(PIECE_BYTES);
-            let read = snapshot.append_to(&mut data, PIECE_BYTES);
+            let mut data = Vec::with_capacity(CHUNK_BYTES);
+            let read = snapshot.append_to(&mut data, CHUNK_BYTES);
             read.map_err(|error| Status::internal(format!("storage failed: {error}")))?;
             if data.is_empty() {
                 return Ok(());
             }
-            let piece = pb::BackupResponse {
+            let chunk = pb::BackupResponse {
                 begun: begun.take(),
                 data: data.into(),
             };
-            if self.pieces.blocking_send(Ok(piece)).is_err() {
+            if self.chunks.blocking_send(Ok(chunk)).is_err() {
                 return Ok(());
             }
         }
     }
 }
 
-/// When the pieces of a backup go.
+/// When the chunks of a backup go.
 struct Pace {
     looked: Instant,
     applied_bytes: u64,
@@ -185,7 +185,7 @@ impl Pace {
         }
     }
 
-    /// How long to wait before the next piece.
+    /// How long to wait before the next chunk.
     fn pause(&mut self, now: Instant, applied_bytes: impl FnOnce() -> u64) -> Duration {
         if now >= self.looked + LOOK_PERIOD {
             let before = std::mem::replace(&mut self.applied_bytes, applied_bytes());
@@ -194,7 +194,7 @@ impl Pace {
             self.looked = now;
         }
         self.due = if self.is_busy {
-            self.due + PIECE_PERIOD
+            self.due + CHUNK_PERIOD
         } else {
             now
         };
@@ -281,10 +281,10 @@ mod tests {
         for written in 1..=100 {
             now += pace.pause(now, || written);
         }
-        assert_eq!(now - began, 100 * PIECE_PERIOD);
+        assert_eq!(now - began, 100 * CHUNK_PERIOD);
         for _ in 0..1_000 {
             now += pace.pause(now, || 100);
         }
-        assert!(now - began < 100 * PIECE_PERIOD + 3 * LOOK_PERIOD);
+        assert!(now - began < 100 * CHUNK_PERIOD + 3 * LOOK_PERIOD);
     }
 }

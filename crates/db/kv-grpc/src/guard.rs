@@ -72,8 +72,8 @@ where
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let peer = request.extensions().get::<Peer>().cloned();
         let peer = peer.unwrap_or_default();
-        let guests = self.guard.0.admission().quotas().zip(peer.address);
-        let held = guests.and_then(|(guests, address)| guests.hold(address));
+        let quotas = self.guard.0.admission().quotas().zip(peer.address);
+        let held = quotas.and_then(|(quotas, address)| quotas.hold(address));
         let request = match held {
             Some(held) => request.map(|body| Counted::body(body, held)),
             None => request,

@@ -14,12 +14,12 @@ pub(super) struct Incoming {
     pub(super) plain: mpsc::Receiver<TcpStream>,
     /// Those that are more than a socket.
     pub(super) others: Option<mpsc::Receiver<Stream>>,
-    pub(super) visitors: Connections,
+    pub(super) connections: Connections,
 }
 
 impl Incoming {
     fn receive(&self, stream: impl Into<Stream>) -> io::Result<CountedStream> {
-        Ok(self.visitors.receive(Door::Grpc, stream.into()))
+        Ok(self.connections.receive(Door::Grpc, stream.into()))
     }
 }
 

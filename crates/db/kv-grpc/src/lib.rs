@@ -114,7 +114,7 @@ fn serve_all(
         let incoming = incoming::Incoming {
             plain: incoming,
             others: handle.admission().take_grpc_streams(),
-            visitors: handle.admission().connections().clone(),
+            connections: handle.admission().connections().clone(),
         };
         let described = || {
             tonic_reflection::server::Builder::configure()

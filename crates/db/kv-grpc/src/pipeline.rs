@@ -26,7 +26,7 @@ type Next = Option<Result<pb::BatchRequest, Status>>;
 
 /// Requests that run together.
 #[derive(Debug, Default)]
-struct Gathered {
+struct Batched {
     operations: Vec<pb::Operation>,
     /// What they count against the limit of a batch.
     weight: usize,
@@ -36,7 +36,7 @@ struct Gathered {
     then: Option<Next>,
 }
 
-impl Gathered {
+impl Batched {
     /// Takes a request in, or keeps it for the next round.
     fn take(&mut self, request: pb::BatchRequest) {
         let weight = weight(&request.operations);
@@ -80,24 +80,24 @@ pub(super) async fn serve(
             }
             None => return,
         };
-        let mut gathered = Gathered::default();
-        gathered.take(first);
-        gather(&mut requests, &mut gathered).await;
-        pending = gathered.then.take();
-        if answer(&service, gathered, &answers).await.is_err() {
+        let mut batched = Batched::default();
+        batched.take(first);
+        fill_batch(&mut requests, &mut batched).await;
+        pending = batched.then.take();
+        if answer(&service, batched, &answers).await.is_err() {
             return;
         }
     }
 }
 
 /// Adds the requests that are there already.
-async fn gather(requests: &mut Streaming<pb::BatchRequest>, gathered: &mut Gathered) {
+async fn fill_batch(requests: &mut Streaming<pb::BatchRequest>, batched: &mut Batched) {
     poll_fn(|context| {
-        while gathered.then.is_none() && gathered.counts.len() < ANSWERS_MAX {
+        while batched.then.is_none() && batched.counts.len() < ANSWERS_MAX {
             match Pin::new(&mut *requests).poll_next(context) {
                 Poll::Pending => break,
-                Poll::Ready(Some(Ok(request))) => gathered.take(request),
-                Poll::Ready(end) => gathered.then = Some(end),
+                Poll::Ready(Some(Ok(request))) => batched.take(request),
+                Poll::Ready(end) => batched.then = Some(end),
             }
         }
         Poll::Ready(())
@@ -108,19 +108,19 @@ async fn gather(requests: &mut Streaming<pb::BatchRequest>, gathered: &mut Gathe
 /// Runs the batched requests and answers each, unless the client has disconnected.
 async fn answer(
     service: &KvService,
-    gathered: Gathered,
+    batched: Batched,
     answers: &mpsc::Sender<Result<pb::BatchResponse, Status>>,
 ) -> Result<(), mpsc::error::SendError<Result<pb::BatchResponse, Status>>> {
     if let Err(status) = require_current_users(&service.handle).await {
         return answers.send(Err(rejected(status))).await;
     }
-    let operations = gathered.operations;
+    let operations = batched.operations;
     service.count_pipelined(operations.len());
     let mut results = match service.run(pb::BatchRequest { operations }).await {
         Ok(response) => response.results.into_iter(),
         Err(status) => return answers.send(Err(status)).await,
     };
-    for count in gathered.counts {
+    for count in batched.counts {
         let results = results.by_ref().take(count).collect();
         answers.send(Ok(pb::BatchResponse { results })).await?;
     }

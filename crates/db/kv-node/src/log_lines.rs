@@ -9,7 +9,7 @@ use kv_core::{
 use wal::{EntryText, PayloadText, escape, unescape};
 
 use crate::log_entry::{KIND_DATA, KIND_MEMBERSHIP, KIND_NOOP};
-use crate::log_text::{describe_part, describe_restore, describe_shift, members};
+use crate::log_text::{describe_migration, describe_part, describe_restore, members};
 
 /// What the entry that a leader begins its term with is called.
 pub(crate) const NOOP: &str = "NO-OP";
@@ -186,7 +186,7 @@ fn operation(command: &Command<'_>) -> String {
             format!("FENCE {} {token} {inner}", word(name))
         }
         Command::Lock(command) => lock(command),
-        Command::Shift(shift) => describe_shift(shift).to_uppercase(),
+        Command::Shift(shift) => describe_migration(shift).to_uppercase(),
         Command::Part(part) => describe_part(part).to_uppercase(),
         Command::Restore(restore) => describe_restore(restore).to_uppercase(),
         // Names only: the records hold password hashes.

@@ -92,7 +92,7 @@ impl LogText {
                 self.command(text, &fenced.command);
             }
             Command::Lock(command) => self.lock(text, command),
-            Command::Shift(shift) => text.push_str(&describe_shift(shift)),
+            Command::Shift(shift) => text.push_str(&describe_migration(shift)),
             Command::Part(part) => text.push_str(&describe_part(part)),
             Command::Restore(restore) => text.push_str(&describe_restore(restore)),
             // Names only: the records hold password hashes.
@@ -204,7 +204,7 @@ impl LogText {
 }
 
 /// A step of a slot migration.
-pub(crate) fn describe_shift(shift: &Shift<'_>) -> String {
+pub(crate) fn describe_migration(shift: &Shift<'_>) -> String {
     let step = match &shift.step {
         ShiftStep::Found => return "a group without slots begins".to_owned(),
         ShiftStep::Open { slots } => format!("brings slots {slots}"),

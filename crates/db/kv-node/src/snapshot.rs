@@ -1,7 +1,7 @@
 //! Snapshots between nodes: one thread that does all of their file work.
 //!
 //! The sender writes the engine's snapshot to a file first (a *spool*), because a follower reads
-//! it piece by piece, with pauses, from its start or from wherever it was interrupted. The receiver
+//! it chunk by chunk, with pauses, from its start or from wherever it was interrupted. The receiver
 //! collects the pieces in a file of its own, and only a complete one touches the engine. See
 //! `receive.rs` for what a crash in between leaves behind.
 
@@ -27,9 +27,9 @@ use crate::node::shared::Shared;
 use crate::snapshot::receive::Receiver;
 use crate::snapshot::send::Spools;
 
-/// The piece of a snapshot that a follower gets next.
+/// The chunk of a snapshot that a follower gets next.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Piece {
+pub(crate) struct ChunkRequest {
     pub(crate) to: NodeId,
     pub(crate) snapshot: Option<SnapshotId>,
     pub(crate) offset: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Piece {
 pub(crate) enum Job {
     Read {
         group: GroupId,
-        piece: Piece,
+        request: ChunkRequest,
     },
     Release {
         group: GroupId,
@@ -179,10 +179,10 @@ impl SnapshotThread {
         } = files;
         let engine = &*replica.engine;
         let answer = match job {
-            Job::Read { group, piece } => match spools.read(engine, piece) {
+            Job::Read { group, request } => match spools.read(engine, request) {
                 Ok(chunk) => Control::ChunkRead(group, chunk),
                 Err(error) => {
-                    let to = piece.to;
+                    let to = request.to;
                     tracing::warn!("could not read a snapshot for {to}: {error}; trying again");
                     Control::SnapshotFailed(group, SnapshotFailure::Read { to })
                 }

@@ -31,7 +31,7 @@ use crate::snapshot::pending_installation;
 pub use error::SurvivorError;
 
 /// Bytes of entries that are applied at once.
-const PIECE_BYTES: usize = 4 << 20;
+const CHUNK_BYTES: usize = 4 << 20;
 /// The limit on truncations at corrupt records; each may hide another one.
 const CUTS_MAX: u32 = 100;
 
@@ -415,7 +415,7 @@ fn apply(
 ) -> Result<Option<CorruptError>, SurvivorError> {
     while engine.applied() < last {
         let from = engine.applied().next();
-        let entries = match log.entries(group, from, last, PIECE_BYTES) {
+        let entries = match log.entries(group, from, last, CHUNK_BYTES) {
             Ok(entries) => entries,
             Err(wal::ReadError::Corrupt(damage)) => return Ok(Some(damage)),
             Err(error) => {

@@ -31,20 +31,20 @@ impl Changed {
 /// elements while readers wait, and have room for twice as many as it holds.
 pub(crate) type ChangedList = Vec<Vec<Changed>>;
 
-/// The length of a piece.
-const CHANGED_PIECE: usize = 8_192;
+/// The length of a chunk.
+const CHANGED_CHUNK: usize = 8_192;
 
 impl Store {
     #[inline]
     pub(super) fn note_changed(&mut self, changed: Changed) {
         match self.changed.last_mut() {
-            Some(piece) if piece.len() < CHANGED_PIECE => piece.push(changed),
-            // The first piece grows, so that a group with few changes takes little memory.
+            Some(chunk) if chunk.len() < CHANGED_CHUNK => chunk.push(changed),
+            // The first chunk grows, so that a group with few changes takes little memory.
             None => self.changed.push(vec![changed]),
             Some(_) => {
-                let mut piece = Vec::with_capacity(CHANGED_PIECE);
-                piece.push(changed);
-                self.changed.push(piece);
+                let mut chunk = Vec::with_capacity(CHANGED_CHUNK);
+                chunk.push(changed);
+                self.changed.push(chunk);
             }
         }
     }

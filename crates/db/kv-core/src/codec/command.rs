@@ -10,7 +10,7 @@ use super::shards::{put_migration, put_part, take_migration, take_part};
 use super::transaction::{put_transaction, take_transaction};
 use crate::collections::Call;
 use crate::command::{Command, Put};
-use crate::opcode::{CALL, FENCED, ONCE, PART, READ, RESTORE, SHIFT, SYSTEM, TRANSACTION};
+use crate::opcode::{CALL, FENCED, MIGRATION, ONCE, PART, READ, RESTORE, SYSTEM, TRANSACTION};
 use crate::system::{put_change, take_change};
 use crate::types;
 use crate::types::strings::{SET, encode_put};
@@ -73,7 +73,7 @@ impl<'a> Command<'a> {
             ONCE => Self::Once(Box::new(take_once(input)?)),
             FENCED => Self::Fenced(Box::new(take_fenced(input)?)),
             SYSTEM => Self::System(Box::new(take_change(input)?)),
-            SHIFT => Self::Shift(Box::new(take_migration(input)?)),
+            MIGRATION => Self::Shift(Box::new(take_migration(input)?)),
             PART => Self::Part(Box::new(take_part(input)?)),
             READ => Self::Read(Box::new(take_read(input)?)),
             RESTORE => Self::Restore(take_restore(input)?),

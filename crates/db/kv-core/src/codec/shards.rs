@@ -8,7 +8,7 @@ use super::transaction::{put_transaction, take_transaction};
 use crate::command::Command;
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
 use crate::once::RequestName;
-use crate::opcode::{PART, SHIFT};
+use crate::opcode::{MIGRATION, PART};
 use crate::reply::Reply;
 use crate::restore::NUMBER_MAX;
 use crate::shards::{Decision, Part, PartStep, Shift, ShiftStep};
@@ -19,7 +19,7 @@ use crate::wire::{
 };
 
 pub(super) fn put_migration(buf: &mut BytesMut, migration: &Shift<'_>) {
-    buf.put_u8(SHIFT);
+    buf.put_u8(MIGRATION);
     put_number(buf, migration.id);
     match &migration.step {
         ShiftStep::Found => buf.put_u8(1),

@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use crate::command::Command;
 use crate::limits::BATCH_COMMANDS_MAX;
-use crate::opcode::{FENCED, ONCE, PART, READ, RESTORE, SHIFT, SYSTEM, TRANSACTION};
+use crate::opcode::{FENCED, MIGRATION, ONCE, PART, READ, RESTORE, SYSTEM, TRANSACTION};
 use crate::transaction::{Compare, Operand, Relation, Transaction};
 use crate::wire::{
     DecodeError, put_number, put_string, take_count, take_key, take_number, take_u8, take_value,
@@ -91,7 +91,8 @@ fn take_commands<'a>(input: &mut &'a [u8]) -> Result<Vec<Command<'a>>, DecodeErr
         .map(|_| {
             // One level only: bytes from outside must not choose how deep this goes.
             if let Some(
-                &opcode @ (TRANSACTION | ONCE | FENCED | RESTORE | SYSTEM | SHIFT | PART | READ),
+                &opcode
+                @ (TRANSACTION | ONCE | FENCED | RESTORE | SYSTEM | MIGRATION | PART | READ),
             ) = input.first()
             {
                 return Err(unknown("opcode in a transaction", opcode));

@@ -70,7 +70,7 @@ impl Admission {
     /// The registry of client connections on all frontends.
     #[must_use]
     pub fn connections(&self) -> &Connections {
-        &self.home.node().visitors
+        &self.home.node().connections
     }
 
     /// The traffic, clients and slow commands of all frontends.

@@ -185,7 +185,7 @@ impl Monitor {
                 .or_else(|| self.lost_data_trouble())
                 .or_else(|| self.missing_zones(&snapshot)),
             line: *shared.node.line.lock(),
-            doors: shared.node.visitors.doors(),
+            doors: shared.node.connections.doors(),
         }
     }
 

@@ -18,7 +18,7 @@ pub(super) struct Groups {
     /// The same times, in order.
     timers: BTreeSet<(Instant, GroupId)>,
     /// Sleepers for which fewer submissions than these aren't worth waking: see [`Group::enough`].
-    gathering: BTreeMap<GroupId, usize>,
+    batching: BTreeMap<GroupId, usize>,
     /// Sleepers whose leases are measured with the true time.
     timed: BTreeSet<GroupId>,
     /// Those that were awake since their status was published.
@@ -59,7 +59,7 @@ impl Groups {
             if let Some(due) = due {
                 self.timers.remove(&(due, id));
             }
-            self.gathering.remove(&id);
+            self.batching.remove(&id);
             self.timed.remove(&id);
             self.awake.insert(id, group);
         }
@@ -105,7 +105,7 @@ impl Groups {
             group.share_log_cache(active);
             let (due, enough) = (group.next_look(now), group.enough(now));
             self.timers.extend(due.map(|due| (due, id)));
-            self.gathering.extend((enough > 1).then_some((id, enough)));
+            self.batching.extend((enough > 1).then_some((id, enough)));
             self.timed.extend(group.needs_true_time().then_some(id));
             self.outdated.insert(id);
             self.asleep.insert(id, (group, due));
@@ -118,8 +118,8 @@ impl Groups {
     }
 
     /// How many submissions are worth an entry, where one isn't.
-    pub(super) const fn gathering(&self) -> &BTreeMap<GroupId, usize> {
-        &self.gathering
+    pub(super) const fn batching(&self) -> &BTreeMap<GroupId, usize> {
+        &self.batching
     }
 
     pub(super) fn need_true_time(&self) -> bool {

@@ -118,19 +118,19 @@ struct State {
     message_bytes: usize,
     /// The worker's, while it waits.
     waker: Option<Waker>,
-    gathering: Gathering,
+    batching: Batching,
     closed: bool,
 }
 
 /// Whether the submissions that wait are worth waking the worker, if they are few bytes.
 #[derive(Debug, Default)]
-struct Gathering {
+struct Batching {
     /// For each group that is batching, the number of further submissions that it waits for.
     missing: Vec<(GroupId, usize)>,
     is_over: bool,
 }
 
-impl Gathering {
+impl Batching {
     fn begin(&mut self, enough: &BTreeMap<GroupId, usize>, waiting: &[Submission]) {
         self.missing.clear();
         self.missing
@@ -156,10 +156,10 @@ impl State {
             readers,
             submissions,
         } = &self.waiting;
-        let gathering = !self.gathering.is_over && self.submission_bytes < GATHERED_BYTES_MAX;
+        let batching = !self.batching.is_over && self.submission_bytes < GATHERED_BYTES_MAX;
         self.closed
             || !(controls.is_empty() && messages.is_empty() && readers.is_empty())
-            || !(submissions.is_empty() || gathering)
+            || !(submissions.is_empty() || batching)
     }
 }
 
@@ -193,7 +193,7 @@ impl Inbox {
             return Err((Refusal::Full, submission));
         }
         state.submission_bytes = bytes;
-        state.gathering.count(submission.group);
+        state.batching.count(submission.group);
         state.waiting.submissions.push(submission);
         ring(state);
         Ok(())
@@ -252,9 +252,9 @@ impl Inbox {
     /// and to be woken for each costs more than they do.
     pub(crate) fn gather(&self, enough: &BTreeMap<GroupId, usize>) {
         let State {
-            gathering, waiting, ..
+            batching, waiting, ..
         } = &mut *self.state.lock();
-        gathering.begin(enough, &waiting.submissions);
+        batching.begin(enough, &waiting.submissions);
     }
 
     /// Ready once something needs the worker, or the inbox is closed.
@@ -383,13 +383,13 @@ mod tests {
     #[test]
     fn each_group_gathers_for_itself() {
         let enough = [(GroupId::new(1), 2), (GroupId::new(2), 2)].into();
-        let mut gathering = Gathering::default();
+        let mut batching = Batching::default();
         for (groups, is_over) in [([1, 1], true), ([1, 2], false), ([1, 3], true)] {
-            gathering.begin(&enough, &[]);
+            batching.begin(&enough, &[]);
             for group in groups {
-                gathering.count(GroupId::new(group));
+                batching.count(GroupId::new(group));
             }
-            assert_eq!(gathering.is_over, is_over, "{groups:?}");
+            assert_eq!(batching.is_over, is_over, "{groups:?}");
         }
     }
 

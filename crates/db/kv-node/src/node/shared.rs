@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     /// Where Redis clients connect, if they can.
     pub(crate) resp_address: OnceLock<SocketAddr>,
     /// Who is connected.
-    pub(crate) visitors: Connections,
+    pub(crate) connections: Connections,
     pub(crate) activity: Activity,
     pub(crate) reports: Reports,
     /// What each client takes up, where there is a limit.

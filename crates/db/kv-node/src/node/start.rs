@@ -423,7 +423,7 @@ fn share(
         other_grpc: OtherGrpc::new(GRPC_BACKLOG),
         resp_address: OnceLock::new(),
         guests,
-        visitors: Connections::default(),
+        connections: Connections::default(),
         reports: Reports::default(),
         activity: Activity::default(),
         metrics: Metrics::new(),

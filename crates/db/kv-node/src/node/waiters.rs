@@ -22,7 +22,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::node::push::{Push, PushQueue};
 
 /// Bytes that are read from the history at once.
-pub(crate) const PIECE_BYTES: usize = 1 << 20;
+pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
 /// The least time between two deliveries of key changes. Queues that fill together are sent
 /// together, which costs a busy node with many watches much less.
@@ -97,19 +97,19 @@ impl Waiters {
         loop {
             self.has_changes.notified().await;
             rounds.tick().await;
-            while self.deliver_piece(history) {
+            while self.deliver_revisions(history) {
                 tokio::task::yield_now().await;
             }
         }
     }
 
     /// Returns whether more changes may be waiting.
-    fn deliver_piece(&self, history: &History) -> bool {
+    fn deliver_revisions(&self, history: &History) -> bool {
         let mut prefixes = self.prefixes.lock();
         if prefixes.queues.is_empty() {
             return false;
         }
-        let piece = match history.since(prefixes.next, PIECE_BYTES) {
+        let piece = match history.since(prefixes.next, CHUNK_BYTES) {
             Ok(piece) => piece,
             Err(gone) => {
                 // Each watch finds out from the history whether it has missed anything.
@@ -283,7 +283,7 @@ mod tests {
         batch.put(b"k1", b"");
         batch.put(b"k2", b"");
         apply(&engine, &batch);
-        while waiters.deliver_piece(engine.history()) {}
+        while waiters.deliver_revisions(engine.history()) {}
         let taken = |it: &Registration| Vec::from(it.queue.take().unwrap());
         assert_eq!(taken(&locks[0]), [Push::LockGranted(grant(b"b"))]);
         assert!(matches!(&taken(&watches[0])[..], [Push::Revision(_)]));

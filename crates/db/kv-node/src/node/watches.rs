@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::node::handle::ReplicaHandle;
 use crate::node::push::{Push, PushLimits, PushQueue};
-use crate::node::waiters::{PIECE_BYTES, Registration};
+use crate::node::waiters::{CHUNK_BYTES, Registration};
 
 /// The most watches of one replica.
 const WATCHES_MAX: usize = 10_000;
@@ -102,7 +102,7 @@ impl Watch {
     fn catch_up(&mut self) -> Result<Option<Piece>, WatchError> {
         let replica = &self.handle.replica;
         let history = replica.engine.history();
-        let mut piece = history.since(self.next, PIECE_BYTES)?;
+        let mut piece = history.since(self.next, CHUNK_BYTES)?;
         if piece.revisions.is_empty() {
             self.next = self.next.max(piece.through.next());
             let (from, queue) = ((&self.prefix, self.next), PushQueue::new(PushLimits::CALL));

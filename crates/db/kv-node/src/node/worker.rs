@@ -152,11 +152,11 @@ impl Worker {
         self.settle(clock::now())?;
         while !self.is_over() {
             let now = clock::now();
-            let gathering = self.groups.gathering();
-            let gather = (!gathering.is_empty()).then_some(self.shared.config.entry_delay);
+            let batching = self.groups.batching();
+            let gather = (!batching.is_empty()).then_some(self.shared.config.entry_delay);
             let timeout = self.timeout(now).into_iter().chain(gather).min();
             let inbox = &self.shared.inbox;
-            inbox.gather(gathering);
+            inbox.gather(batching);
             let waited = wait(inbox, &mut timer, timeout.map(|it| now.after(it))).await;
             waited.map_err(no_timer)?;
             inbox.take(&mut drained);
@@ -547,14 +547,14 @@ impl Worker {
                     floor: needed,
                 } => {
                     let floor = floor.max(needed);
-                    let piece = snapshot::Piece {
+                    let request = snapshot::ChunkRequest {
                         to,
                         snapshot,
                         offset,
                         bytes_max,
                         floor,
                     };
-                    snapshot::Job::Read { group: id, piece }
+                    snapshot::Job::Read { group: id, request }
                 }
                 SnapshotAction::Release { to, snapshot } => snapshot::Job::Release {
                     group: id,

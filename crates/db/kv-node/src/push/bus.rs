@@ -132,7 +132,7 @@ impl Dialer {
         first.body().put_slice(&hello[HEADER_BYTES..]);
         let (mut reader, writer) = open(&self.transport, self.peer, first.finish()).await?;
         match reader.next().await? {
-            (Kind::Piece, _) => Ok((reader, writer)),
+            (Kind::Chunk, _) => Ok((reader, writer)),
             _ => Err(MALFORMED),
         }
     }
@@ -206,7 +206,7 @@ pub(crate) async fn serve(
     let requests = async {
         let mut response = Response::default();
         loop {
-            let mut item = ItemBuilder::new(Kind::Piece);
+            let mut item = ItemBuilder::new(Kind::Chunk);
             response.encode(item.body());
             writer.write_all(&item.finish()).await?;
             writer.flush().await?;

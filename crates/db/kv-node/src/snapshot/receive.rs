@@ -65,7 +65,7 @@ impl Receiver {
         }
     }
 
-    /// Keeps a piece. Returns how many bytes are here, from the start.
+    /// Keeps a chunk. Returns how many bytes are here, from the start.
     pub(super) fn store(&mut self, id: SnapshotId, offset: u64, data: &[u8]) -> io::Result<u64> {
         if offset == 0 {
             let path = self.dir.join("receiving");
@@ -323,8 +323,8 @@ mod tests {
         io::copy(&mut filled_engine().snapshot().unwrap(), &mut bytes).unwrap();
         let mut receiver = Receiver::new(dir.to_path_buf());
         let mut offset = 0;
-        for piece in bytes.chunks(7) {
-            offset = receiver.store(SnapshotId(9), offset, piece).unwrap();
+        for chunk in bytes.chunks(7) {
+            offset = receiver.store(SnapshotId(9), offset, chunk).unwrap();
         }
         receiver
     }

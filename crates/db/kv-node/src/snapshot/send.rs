@@ -13,12 +13,12 @@ use stdx::{LogIndex, NodeId};
 use thiserror::Error;
 
 use crate::clock;
-use crate::snapshot::Piece;
+use crate::snapshot::ChunkRequest;
 
 /// Files kept at once; a follower whose file is gone starts over with a newer one.
 const SPOOLS_MAX: usize = 2;
 
-/// Why a piece can't be read.
+/// Why a chunk can't be read.
 #[derive(Debug, Error)]
 pub(super) enum SendError {
     #[error("the engine could not make a snapshot: {0}")]
@@ -55,19 +55,19 @@ impl Spools {
         }
     }
 
-    /// A piece of the snapshot that a follower is getting, or the first one of a good one.
+    /// A chunk of the snapshot that a follower is getting, or the first one of a good one.
     pub(super) fn read(
         &mut self,
         engine: &dyn Engine,
-        piece: Piece,
+        request: ChunkRequest,
     ) -> Result<ChunkRead, SendError> {
-        let Piece {
+        let ChunkRequest {
             to,
             snapshot,
             offset,
             bytes_max,
             floor,
-        } = piece;
+        } = request;
         let known = self.spools.iter().position(|spool| match snapshot {
             Some(id) => spool.id == id,
             None => spool.index >= floor && spool.index > LogIndex::ZERO,

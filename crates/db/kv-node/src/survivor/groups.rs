@@ -199,10 +199,10 @@ fn settle(groups: &[Left]) -> Result<(), SurvivorError> {
         if view.is_restoring() {
             return Err(SurvivorError::Restoring);
         }
-        let halt = view.machine().halt().map(<[u8]>::to_vec);
+        let barrier = view.machine().halt().map(<[u8]>::to_vec);
         let is_new = *group != HOME_GROUP && view.slots().is_none();
         drop(view);
-        if let Some(id) = &halt {
+        if let Some(id) = &barrier {
             let step = PartStep::Resume;
             run(engine, &Command::Part(Box::new(Part { id, step })))?;
         }

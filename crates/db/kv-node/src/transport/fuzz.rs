@@ -18,7 +18,7 @@ use crate::transport::frame::{
 use crate::transport::join::decode_answer;
 use crate::transport::link::decode_forward;
 use crate::transport::read_leases::decode_read_leases;
-use crate::transport::stream::take_piece;
+use crate::transport::stream::take_revisions;
 
 /// Fuzzes the decoders of peer frames, twice: with the input as it is, and with its length and
 /// checksum corrected, so that the bodies are reached.
@@ -113,9 +113,9 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             decode(Kind::Hello, body)?;
         }
         Kind::Push => drop(push_core::wire::Request::decode(&body)),
-        Kind::Piece => {
+        Kind::Chunk => {
             drop(push_core::wire::Response::decode(&body));
-            drop(take_piece(body)?);
+            drop(take_revisions(body)?);
         }
         Kind::Follow => {
             take_u64(&mut body)?;

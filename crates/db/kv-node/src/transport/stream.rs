@@ -30,8 +30,8 @@ pub(crate) async fn open(
     Ok((ItemReader::new(reader), writer))
 }
 
-pub(crate) fn put_piece(piece: &Piece) -> Bytes {
-    let mut item = ItemBuilder::new(Kind::Piece);
+pub(crate) fn put_revisions(piece: &Piece) -> Bytes {
+    let mut item = ItemBuilder::new(Kind::Chunk);
     let body = item.body();
     body.put_u64_le(piece.through.get());
     for revision in &piece.revisions {
@@ -41,7 +41,7 @@ pub(crate) fn put_piece(piece: &Piece) -> Bytes {
     item.finish()
 }
 
-pub(crate) fn take_piece(mut body: Bytes) -> Result<Piece, FrameError> {
+pub(crate) fn take_revisions(mut body: Bytes) -> Result<Piece, FrameError> {
     let through = LogIndex::new(take_u64(&mut body)?);
     let mut revisions = Vec::new();
     while body.has_remaining() {

@@ -24,7 +24,7 @@ use crate::transport::frame::{
     take_text, take_u8, take_u64,
 };
 use crate::transport::peers::Transport;
-use crate::transport::stream::{open, put_piece, take_piece};
+use crate::transport::stream::{open, put_revisions, take_revisions};
 
 const FOLLOW: u8 = 1;
 const LEAVES: u8 = 2;
@@ -108,7 +108,7 @@ async fn ask_one(
     body.put_slice(&transport.hello(node)[HEADER_BYTES..]);
     let (mut reader, writer) = open(transport, node, item.finish()).await?;
     Ok(match reader.next().await? {
-        (Kind::Piece, mut body) => {
+        (Kind::Chunk, mut body) => {
             let place = LogIndex::new(take_u64(&mut body)?);
             let answers = Answers {
                 group,
@@ -142,7 +142,7 @@ impl Answers {
             reason: error.to_string().into(),
         };
         match self.reader.next().await.map_err(away)? {
-            (Kind::Piece, body) => take_piece(body).map_err(away),
+            (Kind::Chunk, body) => take_revisions(body).map_err(away),
             (Kind::Refusal, body) => Err(refused(group, body).unwrap_or_else(away)),
             _ => Err(away(FrameError::Malformed { what: "an answer" })),
         }
@@ -225,7 +225,7 @@ pub(crate) async fn answer_follow(
                             _ = reader.next() => return Ok(()),
                         };
                         match batch {
-                            Ok(batch) => writer.write_all(&put_piece(&batch)).await?,
+                            Ok(batch) => writer.write_all(&put_revisions(&batch)).await?,
                             Err(error) => break Some(error.into()),
                         }
                     }
@@ -241,7 +241,7 @@ pub(crate) async fn answer_follow(
 }
 
 fn place(number: u64) -> Bytes {
-    let mut item = ItemBuilder::new(Kind::Piece);
+    let mut item = ItemBuilder::new(Kind::Chunk);
     item.body().put_u64_le(number);
     item.finish()
 }

@@ -59,7 +59,7 @@ async fn pass_on(
     chunks: &mpsc::Sender<Chunk>,
 ) -> Result<bool, FrameError> {
     match reader.next().await {
-        Ok((Kind::Piece, body)) => Ok(chunks.send(Ok(body)).await.is_ok()),
+        Ok((Kind::Chunk, body)) => Ok(chunks.send(Ok(body)).await.is_ok()),
         Ok((Kind::Refusal, text)) => {
             let text = String::from_utf8_lossy(&text);
             Err(FrameError::Refused(text.into()))
@@ -73,7 +73,7 @@ async fn pass_on(
 }
 
 fn chunk(bytes: &[u8]) -> Bytes {
-    let mut item = ItemBuilder::new(Kind::Piece);
+    let mut item = ItemBuilder::new(Kind::Chunk);
     item.body().put_slice(bytes);
     item.finish()
 }
@@ -126,7 +126,7 @@ pub(crate) async fn answer_fetch(
                 None => return Ok(writer.shutdown().await?),
             },
             item = reader.next() => match (item?, turn.take()) {
-                ((Kind::Piece, _), Some(turn)) => {
+                ((Kind::Chunk, _), Some(turn)) => {
                     let _is_there = turn.send(());
                 }
                 _ => return Err(FrameError::Malformed { what: "an item behind a question" }),
