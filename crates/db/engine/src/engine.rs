@@ -21,15 +21,14 @@ pub trait Engine: Send + Sync {
     /// The term of the last applied entry.
     fn applied_term(&self) -> Term;
 
-    /// Applies a committed entry: `payload` as `kv_core::batch` describes it, empty for
-    /// an entry that is not the state machine's. An index at or below the applied one
-    /// is skipped without replies: it is a replay after a restart. Otherwise one reply
-    /// per command is appended to `replies`.
+    /// Applies a committed entry: `payload` as `kv_core::batch` describes it, empty for an entry
+    /// without commands. An index at or below the applied one is skipped without replies: it is a
+    /// replay after a restart. Otherwise one reply per command is appended to `replies`.
     ///
     /// # Errors
     ///
-    /// When the entry can't be understood, doesn't follow the last one, or storage
-    /// fails. The engine is then poisoned.
+    /// When the entry cannot be decoded, doesn't follow the last one, or storage fails. The engine
+    /// is then poisoned.
     fn apply(
         &self,
         index: LogIndex,
@@ -43,14 +42,14 @@ pub trait Engine: Send + Sync {
     fn view(&self) -> ReadView<'_>;
 
     /// Writes everything that changed since the last checkpoint, with the applied index,
-    /// atomically. For a background thread: applying goes on meanwhile. Returns the
-    /// index of the checkpoint. It survives a crash of the process, and of the machine
-    /// if [`Self::persist`] returned it.
+    /// atomically. For a background thread: applying continues meanwhile. Returns the index of the
+    /// checkpoint. It survives a crash of the process, and of the machine if [`Self::persist`]
+    /// returned it.
     ///
     /// # Errors
     ///
-    /// [`EngineError::DiskFull`] when there is no room: nothing has changed, try again later.
-    /// When storage fails otherwise; the engine is then poisoned.
+    /// [`EngineError::DiskFull`] when there is no room: nothing has changed, try again later. When
+    /// storage fails otherwise; the engine is then poisoned.
     fn checkpoint(&self) -> Result<LogIndex, EngineError>;
 
     /// A checkpoint forced to disk: the log may be truncated through the index returned.
@@ -72,8 +71,7 @@ pub trait Engine: Send + Sync {
         Ok(true)
     }
 
-    /// A consistent copy of everything at some applied entry, to be read as a stream
-    /// while applying goes on.
+    /// A consistent snapshot at an applied entry, which is streamed while applying continues.
     ///
     /// # Errors
     ///
@@ -154,7 +152,7 @@ pub trait Engine: Send + Sync {
 pub struct EngineStats {
     /// Keys that exist.
     pub keys: u64,
-    /// Those of them that will expire.
+    /// The number of keys with a TTL.
     pub expiring_keys: u64,
     /// Keys that have expired since the start.
     pub expired_keys: u64,
@@ -168,7 +166,7 @@ pub struct EngineStats {
     pub history_bytes: u64,
     /// Bytes changed since the last checkpoint.
     pub dirty_bytes: u64,
-    /// The next checkpoint frees all that is on disk: everything was cleared, for instance.
+    /// The next checkpoint frees everything on disk, for instance after all keys were cleared.
     pub cleared: bool,
     /// The applied index of the last checkpoint.
     pub checkpoint_index: u64,
@@ -180,6 +178,6 @@ pub struct EngineStats {
     pub evictions: u64,
     /// Bytes on disk.
     pub disk_bytes: u64,
-    /// Something was read from disk that isn't what was written there.
+    /// A read has found corruption on disk.
     pub damaged: bool,
 }

@@ -7,16 +7,15 @@ use kv_core::{ApplyError, DecodeError};
 
 /// Why the engine failed.
 ///
-/// Whatever fails while an entry is applied or a checkpoint is
-/// written leaves the engine poisoned: what is in memory can't be trusted to be what
-/// other replicas have, so the process must restart from disk and the log. A full disk
-/// is the exception ([`Self::DiskFull`]).
+/// A failure while applying an entry or writing a checkpoint poisons the engine: its memory may
+/// have diverged from other replicas, so the process must restart from disk and the log. A full
+/// disk is the exception ([`Self::DiskFull`]).
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// A committed entry can't be understood, perhaps because a newer version wrote it.
+    /// A committed entry cannot be decoded, perhaps because a newer version wrote it.
     #[error("the log entry can't be understood")]
     Entry(#[source] DecodeError),
-    /// An entry that isn't the one behind the last applied one.
+    /// An entry does not directly follow the last applied one.
     #[error("entry {index} does not follow {applied}")]
     Gap {
         /// The entry's index.
@@ -33,14 +32,14 @@ pub enum EngineError {
         /// The directory.
         path: PathBuf,
     },
-    /// No room on the disk. Nothing is lost: what was to be written stays in memory, and
-    /// in the log. The engine goes on and the same may be tried again.
+    /// The disk is full. Nothing is lost: the changes stay in memory and in the log. The engine
+    /// remains usable, and the call may be retried.
     #[error(
         "the disk is full: no room to {action} in {path}; nothing is lost: free some space \
          (reads go on, and so do writes once there is space)"
     )]
     DiskFull {
-        /// What was being done.
+        /// The failed operation.
         action: &'static str,
         /// The directory or file.
         path: PathBuf,
@@ -48,7 +47,7 @@ pub enum EngineError {
     /// The LSM failed.
     #[error("the LSM in {path} failed to {action}")]
     Lsm {
-        /// What was being done.
+        /// The failed operation.
         action: &'static str,
         /// The directory.
         path: PathBuf,
@@ -59,7 +58,7 @@ pub enum EngineError {
     /// A file could not be read or written.
     #[error("failed to {action} {path}")]
     File {
-        /// What was being done.
+        /// The failed operation.
         action: &'static str,
         /// The file.
         path: PathBuf,
@@ -67,18 +66,18 @@ pub enum EngineError {
         #[source]
         source: io::Error,
     },
-    /// The data on disk is not what was written.
+    /// The data on disk is corrupt.
     #[error("the data in {path} is corrupt: {what}; restore the node from a peer")]
     Corrupt {
         /// The directory.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the defect.
         what: &'static str,
     },
     /// The data on disk has a format that this version does not know.
     #[error("the data in {path} has format {found}, this version reads {expected}")]
     Format {
-        /// The file that says so.
+        /// The file with the format version.
         path: PathBuf,
         /// The format found.
         found: String,
@@ -88,7 +87,7 @@ pub enum EngineError {
     /// A snapshot that can't be installed; nothing was changed.
     #[error("the snapshot is damaged: {what}")]
     Snapshot {
-        /// What is wrong.
+        /// A description of the defect.
         what: &'static str,
     },
     /// A snapshot could not be read; nothing was changed.

@@ -95,8 +95,8 @@ pub(crate) struct Applier {
 }
 
 impl FjallEngine {
-    /// Opens the engine of a directory, which it makes if need be, at the state of the
-    /// last checkpoint. Entries behind it must be applied again.
+    /// Opens the engine of a directory, which it creates if missing, at the state of the last
+    /// checkpoint. Later entries must be applied again.
     ///
     /// # Errors
     ///
@@ -162,7 +162,7 @@ impl FjallEngine {
         self.state.read()
     }
 
-    /// Lets checkpoints write so many more bytes before they find the disk full. For tests.
+    /// For tests: checkpoints find the disk full after writing this many more bytes.
     #[doc(hidden)]
     pub fn set_checkpoint_budget(&self, bytes: Option<u64>) {
         let state = self.state.read();

@@ -8,14 +8,13 @@ pub struct Options {
     /// The Raft group whose state this is: the first part of every stored key. Must be
     /// the same at every start. Default 0.
     pub group: u32,
-    /// Memory for records, overhead included. Beyond it, records that are on disk are
-    /// dropped from memory and read back when needed, at about a tenth of the speed.
-    /// What has changed since the last checkpoint always stays. Default 2 GiB.
+    /// Memory for records, overhead included. Beyond it, records that are on disk are evicted and
+    /// read back when needed, at about a tenth of the speed. Dirty records are never evicted.
+    /// Default 2 GiB.
     pub memory_bytes_max: ByteSize,
-    /// How many bytes may change before an apply waits for a checkpoint of its own:
-    /// the bound on memory that can't be dropped. The node should start one in the
-    /// background long before, at about an eighth, and at three quarters the engine
-    /// [is saturated](crate::Engine::is_saturated). Default 512 MiB.
+    /// The limit on dirty bytes, which cannot be evicted. At the limit an apply blocks for a
+    /// checkpoint. The node should start one in the background at about an eighth, and at three
+    /// quarters the engine [is saturated](crate::Engine::is_saturated). Default 512 MiB.
     pub dirty_bytes_max: ByteSize,
     /// A checkpoint rewrites all records when the disk holds this much more than twice their size,
     /// provided that all are in memory and take at most half of `dirty_bytes_max`. Default 16 MiB.
@@ -23,8 +22,8 @@ pub struct Options {
     /// Snapshots are taken from memory while all records are there and take no more than this; a snapshot
     /// that is read slowly may hold as much again. Others are read from the last checkpoint. Default 512 MiB.
     pub photo_bytes_max: ByteSize,
-    /// Memory for blocks of the LSM, which only reads of dropped records use; the
-    /// operating system's cache stands behind it. Default 16 MiB.
+    /// The LSM's block cache, on top of the page cache. Only reads of evicted records use it.
+    /// Default 16 MiB.
     pub cache_bytes: ByteSize,
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub history_bytes_max: ByteSize,

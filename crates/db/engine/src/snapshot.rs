@@ -177,7 +177,7 @@ pub(crate) fn read(
     Ok(reader.header)
 }
 
-/// Reads the stream of a snapshot and checks it, without knowing what the records mean.
+/// Reads and verifies a snapshot stream, without interpreting its records.
 pub struct SnapshotReader<R> {
     frames: Frames<R>,
     header: Header,
@@ -195,7 +195,7 @@ impl<R> fmt::Debug for SnapshotReader<R> {
 }
 
 impl<R: Read> SnapshotReader<R> {
-    /// Reads the stream's beginning.
+    /// Reads the stream's header.
     ///
     /// # Errors
     ///
@@ -225,22 +225,22 @@ impl<R: Read> SnapshotReader<R> {
         self.header.term
     }
 
-    /// What the state machine knew beside its records.
+    /// The state machine's state besides its records.
     pub const fn machine(&self) -> &StateMachine {
         &self.header.machine
     }
 
-    /// How many records came so far.
+    /// The number of records read so far.
     pub const fn count(&self) -> u64 {
         self.count
     }
 
-    /// What the stream was read from.
+    /// Returns the underlying reader.
     pub fn into_source(self) -> R {
         self.frames.source
     }
 
-    /// What the stream is read from.
+    /// The underlying reader.
     pub const fn source_mut(&mut self) -> &mut R {
         &mut self.frames.source
     }
@@ -251,7 +251,7 @@ impl<R: Read> SnapshotReader<R> {
         self.frames.body.get(1..).unwrap_or_default()
     }
 
-    /// Reads some more records; false when all were seen.
+    /// Reads the next records; false at the end.
     ///
     /// # Errors
     ///

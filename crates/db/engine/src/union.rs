@@ -36,7 +36,7 @@ struct Part<R> {
 }
 
 impl<R: Read> Union<R> {
-    /// Reads the beginnings of the snapshots, that of the home group first.
+    /// Reads the snapshots' headers, that of the home group first.
     ///
     /// # Errors
     ///

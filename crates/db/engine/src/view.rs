@@ -149,8 +149,8 @@ impl ReadView<'_> {
         delegate!(self, source => source.find_any(key))
     }
 
-    /// Prepares to look up several keys soon, as a pipeline or `MGET` does: their waits
-    /// for memory overlap, which makes the look-ups two to four times as fast.
+    /// Prefetches several keys, as for a pipeline or `MGET`. Their cache misses overlap, which
+    /// makes the look-ups two to four times as fast.
     pub fn warm(&self, keys: &[&[u8]]) {
         self.prefetch(keys.iter().map(|key| KeyHash::of(key)));
     }
@@ -181,10 +181,10 @@ impl ReadView<'_> {
         Ok(self.get(key)?.is_some())
     }
 
-    /// One step of an iteration over all keys that pass the filter, with Redis's
-    /// guarantee: what exists from the first step (cursor 0) to the last is returned,
-    /// what comes or goes meanwhile may be. `count` is about how many keys are looked
-    /// at. Cursors stay valid across restarts and on every replica.
+    /// One step of an iteration over all keys that pass the filter, with Redis's guarantee: a key
+    /// that exists from the first step (cursor 0) to the last is returned, and others may be.
+    /// `count` is about how many keys are examined. Cursors stay valid across restarts and on every
+    /// replica.
     ///
     /// # Errors
     ///

@@ -43,12 +43,12 @@ pub const WITH_CALENDAR: u8 = 128;
 pub enum Rules {
     /// A key that is deleted and recreated restarts at version 1.
     First = 1,
-    /// No version comes twice, and there are transactions.
+    /// Versions never repeat, and transactions are supported.
     Versions = 2,
 }
 
 impl Rules {
-    /// What new entries follow.
+    /// The rules of new entries.
     pub const LATEST: Self = Self::Versions;
 
     /// The rules with this number.
@@ -177,7 +177,7 @@ impl Batch {
         self.count += 1;
     }
 
-    /// Whether all commands only look.
+    /// Whether all commands are reads.
     #[must_use]
     pub fn is_read(&self) -> bool {
         self.each().all(|(command, _)| command.is_read())
@@ -195,7 +195,7 @@ impl Batch {
         self.count += other.count;
     }
 
-    /// Gives the only command of another batch a name, so that it may be repeated.
+    /// Adds the only command of another batch under an idempotency key, so that it may be retried.
     ///
     /// # Panics
     ///
@@ -210,8 +210,8 @@ impl Batch {
         self.count += 1;
     }
 
-    /// Lets the only command of another batch run only while a lock is held. If it is to have a
-    /// name as well, that comes second: [`Self::push_once`] of the result.
+    /// Adds the only command of another batch, guarded by a fencing token. To add an idempotency
+    /// key too, apply [`Self::push_once`] to the result.
     ///
     /// # Panics
     ///
@@ -229,7 +229,7 @@ impl Batch {
         self.count = 0;
     }
 
-    /// Whether none of the commands takes room for data. See [`Command::adds_nothing`].
+    /// Whether none of the commands needs disk space for data. See [`Command::adds_nothing`].
     #[must_use]
     pub fn adds_nothing(&self) -> bool {
         self.each().all(|(command, _)| command.adds_nothing())
@@ -275,12 +275,12 @@ pub fn begin_payload_with_calendar(buf: &mut BytesMut, now_ms: u64, calendar_ahe
     PayloadHeader { rules, stamp }.encode(buf);
 }
 
-/// What a log entry's payload begins with.
+/// The header of a log entry's payload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PayloadHeader {
-    /// What the commands follow.
+    /// The version of the rules that its commands follow.
     pub rules: Rules,
-    /// What it says about the time.
+    /// The entry's timestamp.
     pub stamp: Stamp,
 }
 

@@ -38,7 +38,7 @@ pub enum Change<'a> {
         /// Its last version.
         version: u64,
     },
-    /// The key's time to live was over.
+    /// The key has expired.
     Expired {
         /// The key.
         key: &'a [u8],

@@ -52,9 +52,9 @@ pub enum Command<'a> {
     },
     /// Runs several commands as one. Reply: `Transaction`.
     Transaction(Box<Transaction<'a>>),
-    /// An idempotent request. Reply: the command's, or the one that was saved for its key.
+    /// An idempotent request. Reply: the command's, or the one saved under its idempotency key.
     Once(Box<Once<'a>>),
-    /// Takes, renews or frees a lock. Reply: see [`LockCommand`].
+    /// Acquires, renews or releases a lock. Reply: see [`LockCommand`].
     Lock(LockCommand<'a>),
     /// Runs a command if a lock is held under a token. Reply: the command's, or an error for
     /// a stale fencing token.

@@ -68,15 +68,15 @@ pub const ANSWERS_MAX: u64 = 1 << 20;
 /// See [`ANSWERS_MAX`].
 pub const ANSWERS_BYTES_MAX: u64 = 256 << 20;
 
-/// The longest answer that is kept whole: of a longer one it is only known that it was given.
+/// The longest reply that is saved. For a longer one, only the fact of its execution is kept.
 pub const ANSWER_KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// The longest name of a record of the system, and the longest such record.
+/// The longest name and the longest value of a system record.
 pub const SYSTEM_NAME_BYTES_MAX: usize = 1_024;
 /// See [`SYSTEM_NAME_BYTES_MAX`].
 pub const SYSTEM_VALUE_BYTES_MAX: usize = 256 << 10;
 
-/// Bytes of all records of the system: every checkpoint writes them.
+/// The limit on bytes of all system records, which every checkpoint writes.
 pub const SYSTEM_BYTES_MAX: usize = 8 << 20;
 
 /// The longest name of a lock.
@@ -88,7 +88,7 @@ pub const LOCK_OWNER_BYTES_MAX: usize = 256;
 /// Waiters for one lock.
 pub const LOCK_WAITERS_MAX: usize = 10_000;
 
-/// Bytes of all locks that are held and of all who wait: names, owners, and 48 for each. They are
+/// The limit on bytes of all held locks and their waiters: names, owners, and 48 for each. They are
 /// all in memory, and written with every checkpoint.
 pub const LOCKS_BYTES_MAX: usize = 8 << 20;
 

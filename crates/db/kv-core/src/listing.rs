@@ -9,14 +9,14 @@ use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
 use crate::value::Meta;
 
-/// What to list.
+/// A listing's parameters.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ListQuery<'a> {
-    /// What the keys begin with; empty lists all.
+    /// The key prefix; empty lists all keys.
     pub prefix: &'a [u8],
     /// Only keys greater than this one.
     pub after: Option<&'a [u8]>,
-    /// At most so many records.
+    /// The maximum number of records.
     pub limit: usize,
     /// Leave the values out.
     pub keys_only: bool,
@@ -88,9 +88,9 @@ impl KeyPattern {
 pub struct ListPage {
     /// The records in the order of their keys.
     pub items: Vec<ListItem>,
-    /// Whether there are more behind the last one.
+    /// Whether more records follow.
     pub more: bool,
-    /// The replicated time of the page: it tells the dates of deadlines.
+    /// The cluster time of the page, which converts its deadlines to dates.
     pub time: ClusterTime,
 }
 

@@ -222,7 +222,7 @@ impl StateMachine {
         &self.system
     }
 
-    /// The count of the replicated time, in milliseconds: what deadlines are compared with.
+    /// The cluster time in milliseconds, against which deadlines are compared.
     #[must_use]
     pub const fn now_ms(&self) -> u64 {
         self.time.now_ms()
@@ -240,7 +240,7 @@ impl StateMachine {
         self.locks.turn(self.time.now_ms(), name, owner)
     }
 
-    /// When the next lock ends by itself, by the count of the time. An entry must come then.
+    /// The cluster time at which the next lock expires. The leader must propose an entry then.
     #[must_use]
     pub fn next_lock_end(&self) -> Option<u64> {
         self.locks.next_end()
@@ -272,8 +272,8 @@ impl StateMachine {
         Ok(commands)
     }
 
-    /// Ends the locks whose time is over, and drops up to `count_max` records that have expired;
-    /// how many records.
+    /// Expires locks that are due, and drops up to `count_max` expired records. Returns the number
+    /// of records.
     ///
     /// # Errors
     ///
@@ -377,8 +377,8 @@ impl StateMachine {
         self.execute_located(table, command, key, wanted)
     }
 
-    /// The same for a caller who has looked at [`Command::first_key`] already, perhaps
-    /// for many commands at once.
+    /// The same for a caller that has already located [`Command::first_key`], perhaps for many
+    /// commands at once.
     ///
     /// # Errors
     ///

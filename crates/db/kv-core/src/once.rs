@@ -32,9 +32,9 @@ pub struct RequestName<'a> {
     pub bytes: &'a [u8],
     /// The number of the request within its session, from 1; 0 for a token.
     pub sequence: u64,
-    /// The slot in which the session's answer before this one is; it is dropped.
+    /// The slot of the session's previous saved reply, which is dropped.
     pub previous: Option<u16>,
-    /// How long the answer is kept, in milliseconds.
+    /// How long the reply is saved, in milliseconds.
     pub keep_ms: u64,
 }
 
@@ -44,10 +44,11 @@ const PREFIX: &[u8] = b"\0{";
 /// The bytes of an answer's key before the name.
 const FRONT: usize = PREFIX.len() + 3;
 
-/// The key of an answer. Every request with a name needs several, so usual ones take no allocation.
+/// The key of a saved reply. Every idempotent request needs several, so typical ones do not
+/// allocate.
 pub type AnswerKey = SmallVec<[u8; 64]>;
 
-/// The key under which an answer is kept in a slot.
+/// The key under which a reply is saved in a slot.
 #[must_use]
 pub fn answer_key(slot: u16, name: &[u8]) -> AnswerKey {
     debug_assert!(slot < SLOT_COUNT);
@@ -58,7 +59,7 @@ pub fn answer_key(slot: u16, name: &[u8]) -> AnswerKey {
     key
 }
 
-/// Whether a key could be that of an answer. Only its record's type tells for certain.
+/// Whether a key could be that of a saved reply. Only its record's type tells for certain.
 #[inline]
 #[must_use]
 pub fn may_be_answer(key: &[u8]) -> bool {

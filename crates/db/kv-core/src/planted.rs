@@ -17,15 +17,15 @@ pub struct Planted {
 pub enum PlantedBug {
     /// A fence holds if its token is not above the lock's: the wrong way round.
     OldTokensPass,
-    /// A waiter gets the lock although its own time is over.
+    /// A waiter gets the lock although its wait has timed out.
     LateWaiters,
-    /// A snapshot has no answers to requests that may be repeated.
+    /// A snapshot omits the saved replies of idempotent requests.
     SessionsNotInSnapshots,
-    /// All sessions keep their answers in one place.
+    /// All sessions share one saved reply.
     AnswerOfAnother,
     /// A transaction ends at its first command that is refused, and what it did before stays.
     HalfTransaction,
-    /// Who asks for changes that are no longer kept gets those that still are.
+    /// A watch silently skips changes that are no longer retained.
     WatchSkipsCompacted,
 }
 

@@ -131,7 +131,7 @@ pub enum ReplyError {
         /// The token under which the lock is held now; 0 if it is free.
         current: u64,
     },
-    /// No lock was ever given under this token.
+    /// This fencing token was never issued.
     #[error("no lock was ever held under this token")]
     UnknownToken,
     /// The limit of locks or waiters is reached: see [`crate::limits::LOCKS_BYTES_MAX`] and
@@ -142,7 +142,7 @@ pub enum ReplyError {
     /// The command's neighbours were executed all the same.
     #[error("the answer exceeds 32 MiB: read less at once")]
     AnswerTooLarge,
-    /// The group doesn't have the slot of the key (any more, or yet).
+    /// The group does not serve the key's slot.
     #[error("the key is moving to another group: try again")]
     Elsewhere,
     /// A cross-shard transaction has locked the key.
@@ -151,7 +151,7 @@ pub enum ReplyError {
     /// The command needs slot locks, which some node of the cluster does not support yet.
     #[error("this command cannot span shards until every node is upgraded")]
     AcrossGroups,
-    /// The group that has the key could not be asked: nothing was changed.
+    /// The key's group was unreachable; nothing was changed.
     #[error("the key's group has no leader at the moment: nothing was changed")]
     NotReached,
     /// The command may or may not have taken effect.

@@ -20,14 +20,15 @@
 
 use crate::system::RESTORES;
 
-/// A restore without a step for so long is given up, in milliseconds of the cluster's time.
+/// The idle timeout of a restore, in milliseconds of cluster time.
 pub const IDLE_MS: u64 = 60_000;
 
-/// Versions, deadlines and times beyond this are taken for damage: nothing counts so far, and sums
-/// of them fit.
+/// Larger versions, deadlines and times count as corruption: no real value reaches this, and sums
+/// of them cannot overflow.
 pub const NUMBER_MAX: u64 = 1 << 60;
 
-/// What [`decision_record`] holds when every group shows what it got; anything else: none does.
+/// The value of [`decision_record`] that commits a restore in all groups. Any other value aborts
+/// it.
 pub const RESTORED: &[u8] = b"1";
 
 /// A step of a restore.
@@ -35,14 +36,14 @@ pub const RESTORED: &[u8] = b"1";
 pub struct Restore<'a> {
     /// The restore's random id. A new restore replaces one in progress.
     pub id: u64,
-    /// What to do.
+    /// The step.
     pub step: RestoreStep<'a>,
 }
 
-/// What a step does.
+/// A step of a restore.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum RestoreStep<'a> {
-    /// Begins. Reply: `Ok`, or `Integer`, the number of keys that are in the way.
+    /// Begins the restore. Reply: `Ok`, or `Integer`, the number of existing keys that prevent it.
     Begin {
         /// What [`crate::StateMachine::encode`] wrote when the backup was made.
         state: &'a [u8],
@@ -67,11 +68,11 @@ pub enum RestoreStep<'a> {
         /// As in `Begin`.
         state: &'a [u8],
     },
-    /// All records of the group have come. Reply: `Integer`, how many; or `Nil` as above.
+    /// All of the group's records have arrived. Reply: `Integer`, their number; or `Nil` as above.
     Seal,
 }
 
-/// The record of the system that says what becomes of a restore into several groups.
+/// The name of the system record with the outcome of a restore into several groups.
 #[must_use]
 pub fn decision_record(id: u64) -> Vec<u8> {
     [RESTORES, format!("{id:016x}").as_bytes()].concat()

@@ -54,53 +54,51 @@ pub const PARALLEL_PARTS_MAX: usize = (PART_NAME_BYTES_MAX - UNIQUE_BYTES - 1) /
 pub struct Shift<'a> {
     /// The migration. A later one of the same slots has a greater number.
     pub id: u64,
-    /// What to do.
+    /// The step.
     pub step: ShiftStep<'a>,
 }
 
-/// What a step does. Reply, unless it says otherwise: `Ok`, or `Nil` where the step makes no sense
-/// (any more).
+/// A step of a slot migration. Reply, unless stated otherwise: `Ok`, or `Nil` if the step is stale
+/// or does not apply.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ShiftStep<'a> {
-    /// The group is new and has no slots. A group that wasn't told so has all.
+    /// Initializes a new group without slots. A group without this step has all slots.
     Found,
     /// Slots are coming.
     Open {
         /// Which ones.
         slots: SlotSet,
     },
-    /// Brings records of these slots, and names those that are gone.
+    /// Delivers records of these slots, and names deleted keys.
     Records {
-        /// Counts on where later records may replace earlier ones: what comes behind its successors
-        /// changes nothing.
+        /// Increases whenever later records may replace earlier ones. A step that arrives after a
+        /// later round changes nothing.
         round: u64,
-        /// The replicated time of the group that they come from, which their deadlines are measured
-        /// by.
+        /// The source group's cluster time, to which the deadlines refer.
         now_ms: u64,
         /// Records for [`crate::layout::take_record`].
         records: &'a [u8],
         /// Keys.
         gone: Vec<&'a [u8]>,
     },
-    /// Everything has come.
+    /// All records have arrived.
     Seal {
-        /// Slots whose new keys must begin with a version above the one that stands here.
+        /// The slots' version floors: new keys must start above them.
         versions: Vec<(u16, u64)>,
     },
     /// The slots belong to this group.
     Take,
-    /// The slots are served no more. Reply: `Integer` 0 while some of their keys are held: try
-    /// again.
+    /// Stops serving the slots. Reply: `Integer` 0 while some of their keys are locked: try again.
     Freeze {
         /// Which ones.
         slots: SlotSet,
     },
     /// The slots stay.
     Thaw,
-    /// The slots belong to another group: their records go. Reply: `Integer`, how many went, if
-    /// there are more.
+    /// Drops the records of slots that another group owns. Reply: `Integer`, the number dropped, if
+    /// more remain.
     Drop {
-        /// At most so many in this step.
+        /// The most records to drop in this step.
         count_max: u64,
     },
 }
@@ -110,11 +108,11 @@ pub enum ShiftStep<'a> {
 pub struct Part<'a> {
     /// The unique id of the transaction or barrier.
     pub id: &'a [u8],
-    /// What to do.
+    /// The step.
     pub step: PartStep<'a>,
 }
 
-/// What a step does.
+/// A step of two-phase commit, or of a write barrier.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum PartStep<'a> {
     /// Prepares: locks the keys. Reply: `Integer` 1 if the part's compares hold, else 0; or, if it
@@ -125,29 +123,28 @@ pub enum PartStep<'a> {
         /// The part.
         part: Box<Transaction<'a>>,
     },
-    /// Decides, unless that was done before. Reply: `Integer`, the [`Decision`] that counts.
+    /// Records the decision, unless one exists. Reply: `Integer`, the recorded [`Decision`].
     Decide {
         /// The slot that remembers it.
         slot: u16,
-        /// What to decide if nothing is decided yet.
+        /// The decision to record, unless one exists.
         decision: Decision,
     },
-    /// The same for an attempt at a request with a name, of which one at most may run. If this is
-    /// the one, the request gets `answer` in the same step, where [`crate::Once`] looks for it.
-    /// Reply: as of `Decide`; or `Value` with the answer that the request has already, and then
-    /// nothing of this attempt runs.
+    /// The same for an attempt at an idempotent request, of which at most one may run. If this
+    /// attempt wins, the same step saves `answer` where [`crate::Once`] looks for it. Reply: as of
+    /// `Decide`; or `Value` with the request's saved reply, and then nothing of this attempt runs.
     Claim {
         /// The slot of the request's first key.
         slot: u16,
-        /// What to decide if nothing is decided yet.
+        /// The decision to record, unless one exists.
         decision: Decision,
         /// The request.
         name: RequestName<'a>,
-        /// An encoded reply, and behind it whatever a later attempt should know.
+        /// An encoded reply, followed by any data for a later attempt.
         answer: &'a [u8],
     },
-    /// Gives a request its answer in place of [`crate::ReplyError::AnswerNotKept`], now that all
-    /// parts have replied. Reply: `Ok`.
+    /// Saves a request's reply in place of [`crate::ReplyError::AnswerNotKept`], once all parts
+    /// have replied. Reply: `Ok`.
     Answer {
         /// The slot of the request's first key.
         slot: u16,
@@ -156,12 +153,12 @@ pub enum PartStep<'a> {
         /// An encoded reply.
         answer: &'a [u8],
     },
-    /// Does what was decided, and lets go of the keys. Reply: `Transaction` with the replies of
-    /// what ran, also when it ran before; `Nil` if nothing did.
+    /// Commits or aborts the part as decided, and releases its locks. Reply: `Transaction` with the
+    /// replies of its commands, also if they ran earlier; `Nil` if none ran.
     Finish {
-        /// The slot of the part's first key: the answer is kept there for a while.
+        /// The slot of the part's first key, where its reply is saved for a while.
         slot: u16,
-        /// What was decided.
+        /// The decision.
         decision: Decision,
         /// For how long, in milliseconds.
         keep_ms: u64,
@@ -174,13 +171,12 @@ pub enum PartStep<'a> {
     /// Begins a write barrier: no new part is prepared here for a while. Reply: `Integer`, how many
     /// aren't finished; `Held` during another barrier.
     Settle {
-        /// For how long at most, in milliseconds.
+        /// The timeout, in milliseconds.
         for_ms: u64,
     },
-    /// Nothing is written here for a while. Reply: `Ok`, or `Nil` if the group is not settled (any
-    /// more).
+    /// Blocks all writes for the barrier. Reply: `Ok`, or `Nil` if the group is not settled.
     Stand {
-        /// For how long at most, in milliseconds.
+        /// The timeout, in milliseconds.
         for_ms: u64,
     },
     /// Ends the write barrier. Reply: `Ok` if it lasted until now, else `Nil`.
@@ -237,11 +233,11 @@ pub fn reply_slot(part: &Transaction<'_>, slots: Option<&SlotSet>) -> u16 {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum Decision {
-    /// Nothing of it runs.
+    /// Abort: nothing runs.
     Forget = 0,
-    /// What its parts do if all compares hold.
+    /// Commit the branch for when all compares hold.
     Then = 1,
-    /// What they do if one doesn't.
+    /// Commit the branch for when a compare fails.
     Otherwise = 2,
 }
 
@@ -276,7 +272,7 @@ pub struct HeldPart {
     pub decider: u16,
     /// The slot of the part's first key.
     pub slot: u16,
-    /// Since when, by the count of the replicated time.
+    /// The cluster time at which it was prepared.
     pub since_ms: u64,
 }
 
@@ -310,7 +306,7 @@ pub struct Underway {
 pub enum Phase {
     /// Records are coming.
     Coming = 1,
-    /// All have come.
+    /// All records have arrived.
     Sealed = 2,
     /// The slots are served no more.
     Frozen = 3,

@@ -20,7 +20,7 @@ pub fn cursor_of_slot(slot: u16) -> u64 {
     u64::from(slot) << CURSOR_ORDER_BITS
 }
 
-/// The slot at which a cursor stands; `None` if it is past the last one.
+/// The slot of a cursor; `None` if it is past the last one.
 #[must_use]
 pub fn slot_of_cursor(cursor: u64) -> Option<u16> {
     let slot = u16::try_from(cursor >> CURSOR_ORDER_BITS).ok()?;

@@ -39,7 +39,7 @@ impl SlotSet {
         self.0[usize::from(slot / 64)] |= 1 << (slot % 64);
     }
 
-    /// Takes a slot out.
+    /// Removes a slot.
     pub fn forget(&mut self, slot: u16) {
         self.0[usize::from(slot / 64)] &= !(1 << (slot % 64));
     }

@@ -15,8 +15,8 @@ use crate::limits::{SYSTEM_BYTES_MAX, SYSTEM_NAME_BYTES_MAX, SYSTEM_VALUE_BYTES_
 use crate::reply::{Reply, ReplyError};
 use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
-/// What the names of records begin with that are about this cluster and none that is made from its
-/// backup: which group has which slots,
+/// The name prefix of cluster-specific records, such as slot configurations, which a restored
+/// cluster does not inherit.
 pub const SHARDS: &[u8] = b"shards";
 /// where nodes are reached,
 pub const DOORS: &[u8] = b"doors/";
@@ -28,12 +28,12 @@ pub const RESTORES: &[u8] = b"restores/";
 /// The prefix of loaded scripts and function libraries, which backups include.
 pub const SCRIPTS: &[u8] = b"scripts/";
 
-/// A change of several records, or of none.
+/// An atomic change of several system records.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SystemChange<'a> {
     /// Names, and the versions that they must have; 0 means absent.
     pub expected: Vec<(&'a [u8], u64)>,
-    /// Names, and what they are to hold; `None` removes the record.
+    /// Names and their new values; `None` removes the record.
     pub writes: Vec<(&'a [u8], Option<&'a [u8]>)>,
 }
 
@@ -42,11 +42,11 @@ pub struct SystemChange<'a> {
 pub struct SystemRecord {
     /// The revision of its last change.
     pub version: u64,
-    /// What it holds.
+    /// The value.
     pub value: Bytes,
 }
 
-/// All records of the system, at one moment. Cheap to clone.
+/// A snapshot of all system records. Cheap to clone.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SystemRecords(Arc<Records>);
 
@@ -58,7 +58,7 @@ struct Records {
 }
 
 impl SystemRecords {
-    /// Counts the changes. Who has seen this one has seen all that is here.
+    /// The number of changes so far: equal revisions mean equal records.
     #[inline]
     #[must_use]
     pub fn revision(&self) -> u64 {

@@ -14,7 +14,7 @@ use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::value::Meta;
 
-/// A record as the table lends it.
+/// A record borrowed from the table.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Record<'a> {
     /// Version, type, deadline.
@@ -23,10 +23,10 @@ pub struct Record<'a> {
     pub value: &'a [u8],
 }
 
-/// Storage of records, one writer.
+/// A single-writer store of records.
 ///
-/// An error means that the storage can't be read or written: the entry being applied is
-/// neither applied nor not applied, and the replica must stop.
+/// An error means that the storage failed: the current entry may be partly applied, and the replica
+/// must stop.
 pub trait Table {
     /// A key with whatever the table wants to compute only once (its slot, its hash).
     type Key<'k>: Copy;
@@ -34,7 +34,7 @@ pub trait Table {
     /// Why the storage failed.
     type Error;
 
-    /// Looks at a key once for all that follows.
+    /// Locates a key once, for the operations that follow.
     fn key<'k>(&self, key: &'k [u8]) -> Self::Key<'k>;
 
     /// The hash slot of a key.
@@ -43,8 +43,8 @@ pub trait Table {
     /// The key itself.
     fn bytes<'k>(key: Self::Key<'k>) -> &'k [u8];
 
-    /// The highest version of any record. Asked for once in the life of a table that is older
-    /// than [`crate::batch::Rules::Versions`], so it may take long.
+    /// The highest version of any record. Called once for a table that is older than
+    /// [`crate::batch::Rules::Versions`], so it may take long.
     ///
     /// # Errors
     ///
@@ -72,10 +72,10 @@ pub trait Table {
     /// The number of keys, hidden records not counted.
     fn count(&self) -> u64;
 
-    /// The number of answers ([`crate::value::Kind::Answer`]), and their bytes.
+    /// The number of saved replies ([`crate::value::Kind::Answer`]), and their bytes.
     fn answers(&self) -> (u64, u64);
 
-    /// The number of keys in some slots, answers not counted.
+    /// The number of keys in some slots, excluding saved replies.
     ///
     /// # Errors
     ///
@@ -107,7 +107,7 @@ pub trait Table {
         ))
     }
 
-    /// The keys of all answers, and perhaps other keys. A table that returns none loses the
+    /// The keys of all saved replies, and perhaps other keys. A table that returns none loses the
     /// decisions of cross-shard transactions when a sharded keyspace is cleared.
     ///
     /// # Errors
@@ -153,9 +153,8 @@ pub trait Table {
         self.put(key, meta, &page)
     }
 
-    /// Writes a string without deadline whatever was there before: what most commands do,
-    /// in one look-up. Its version is the one after the present one, or `first` if there is
-    /// none. Returns it.
+    /// Unconditionally writes a string without a deadline, in one look-up: the most common write.
+    /// Returns its version, which follows the current one, or is `first` for a new key.
     ///
     /// # Errors
     ///
@@ -177,8 +176,9 @@ pub trait Table {
     /// Announces that these keys are about to be used, so that their cache misses can overlap.
     fn prefetch(&self, _keys: &[Self::Key<'_>]) {}
 
-    /// Removes up to `count_max` records of some slots, answers among them; how many it removed. Less than
-    /// `count_max` means that none is left. Which ones go must depend on the keys alone.
+    /// Removes up to `count_max` records of some slots, including saved replies, and returns their
+    /// number. Less than `count_max` means that none is left. The choice must depend on the keys
+    /// alone.
     ///
     /// # Errors
     ///

@@ -30,7 +30,7 @@ pub struct ClusterTime {
     calendar_ahead_ms: i64,
 }
 
-/// What a log entry says about the time.
+/// A log entry's timestamp.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Stamp {
     /// The count when the leader made the entry.
@@ -40,7 +40,7 @@ pub struct Stamp {
 }
 
 impl ClusterTime {
-    /// The time at a count whose date is so much later than the count itself.
+    /// The time at a count whose date is `calendar_ahead_ms` later than the count itself.
     #[must_use]
     pub const fn new(now_ms: u64, calendar_ahead_ms: i64) -> Self {
         Self {

@@ -18,14 +18,14 @@ use stdx::{Instant, NodeId};
 
 use crate::time::ClusterTime;
 
-/// How often nodes tell each other what their clocks show, and leaders look at the calendar.
+/// The interval at which nodes exchange clock reports, and leaders check the calendar.
 pub const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
 /// How far the calendar may be from what a majority agrees on before it is corrected. Messages that
 /// take long make others' clocks look late by as much.
 pub const CALENDAR_ERROR_MS: i64 = 500;
 
-/// A clock that is off by more is named.
+/// The clock offset beyond which a node is reported.
 pub const ASTRAY_MS: u64 = 1_000;
 
 /// Reports compared: the one that came fastest is the truest.
@@ -34,7 +34,7 @@ const REPORTS_KEPT: usize = 4;
 /// A node that said nothing for so long has no say.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// What a node tells another one.
+/// A node's clock readings, as sent to its peers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ClockReport {
     /// Its time of day, in milliseconds since 1970.
@@ -126,7 +126,7 @@ impl Timekeeper {
         self.ahead_ms = self.ahead_ms.max(signed(time.now_ms()) - millis(now));
     }
 
-    /// What to tell others.
+    /// This node's report for its peers.
     #[must_use]
     pub fn report(&self, now: Instant, date_ms: u64) -> ClockReport {
         ClockReport {
@@ -136,18 +136,19 @@ impl Timekeeper {
         }
     }
 
-    /// Another node spoke, and not of its clocks.
+    /// Handles a peer's message that has no clock report.
     pub fn heard_nothing(&mut self, from: NodeId) {
         self.silent.insert(from);
     }
 
-    /// Whether all of these that spoke to this node understand entries with a calendar.
+    /// Whether all of these members that have contacted this node understand entries with a
+    /// calendar.
     #[must_use]
     pub fn all_know_calendars(&self, members: &BTreeSet<NodeId>) -> bool {
         self.silent.is_disjoint(members)
     }
 
-    /// Another node told what its clocks show.
+    /// Handles a peer's report.
     pub fn heard(&mut self, now: Instant, from: NodeId, report: ClockReport) {
         let here = millis(now);
         self.silent.remove(&from);
@@ -175,7 +176,7 @@ impl Timekeeper {
         self.in_step = true;
     }
 
-    /// Whether a leader can go on with the count at once. If not, it must apply everything that
+    /// Whether a leader can continue the count immediately. If not, it must apply everything that
     /// earlier leaders may have committed, and then call [`Self::lead`], before it stamps anything.
     #[must_use]
     pub const fn is_in_step(&self) -> bool {
@@ -210,7 +211,7 @@ impl Timekeeper {
         self.leader = None;
     }
 
-    /// How far the calendar has to be ahead of the count, if it is wrong now.
+    /// The corrected offset of the calendar from the count, if it is wrong now.
     #[must_use]
     pub fn correction(
         &self,
@@ -227,7 +228,7 @@ impl Timekeeper {
             .then(|| right_ms - signed(count_ms))
     }
 
-    /// By how much the time of day of each node that was heard of is ahead of the cluster's.
+    /// The offset of each reporting node's wall clock from the cluster's; positive if it is ahead.
     #[must_use]
     pub fn errors(
         &self,

@@ -11,7 +11,7 @@ use crate::value::{Kind, Meta};
 
 /// A transaction's comparisons and its two branches.
 ///
-/// Commands that begin another transaction can't stand in it.
+/// Transactions cannot be nested.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Transaction<'a> {
     /// The conditions for `then`, which also runs if there are none.
@@ -30,7 +30,7 @@ impl<'a> Transaction<'a> {
         compared.or_else(|| self.commands().find_map(Command::first_key))
     }
 
-    /// What it may change, whichever list runs.
+    /// The keys that either branch may change.
     #[must_use]
     pub fn changes(&self) -> Changes<'a> {
         let mut keys = Vec::new();
@@ -66,7 +66,7 @@ pub struct Compare<'a> {
     pub key: &'a [u8],
     /// How both sides must relate.
     pub relation: Relation,
-    /// What is compared.
+    /// The operand.
     pub with: Operand<'a>,
 }
 
@@ -94,7 +94,7 @@ pub enum Relation {
 }
 
 impl Relation {
-    /// Whether the relation is so between sides that compare like this.
+    /// Whether the relation holds for this ordering.
     #[must_use]
     pub const fn holds(self, ordering: Ordering) -> bool {
         match self {

@@ -9,12 +9,12 @@ use prost::Message as _;
 use super::operations::encode;
 use super::txn;
 
-/// Messages from anywhere: the first byte chooses which call they are for. Whatever is accepted
-/// must become exactly one command, which every replica can decode.
+/// Fuzzes gRPC requests; the first byte selects the call. Whatever is accepted must become exactly
+/// one command, which every replica can decode.
 ///
 /// # Panics
 ///
-/// When it doesn't: that is the finding.
+/// If the check fails, which the fuzzer reports.
 pub fn fuzz_requests(data: &[u8]) {
     let Some((&kind, body)) = data.split_first() else {
         return;

@@ -66,7 +66,7 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Why the gRPC frontend stopped.
 #[derive(Debug, Error)]
 pub enum GrpcError {
-    /// The descriptions of the services can't be read: a mistake in the build.
+    /// The gRPC reflection descriptors are invalid: a build error.
     #[error("the reflection service could not be made")]
     Reflection(#[source] tonic_reflection::server::Error),
     /// Serving failed.

@@ -10,7 +10,7 @@ use super::kv_service::OPERATIONS_MAX;
 use super::operations::{self, Terms, check_key, check_value, failure, push_on_terms};
 use super::status;
 
-/// Adds a transaction to a batch, or nothing if it can't be right.
+/// Adds a transaction to a batch, or nothing if it is invalid.
 ///
 /// # Errors
 ///
@@ -106,7 +106,7 @@ fn compare(compare: &pb::Compare) -> Result<Compare<'_>, Status> {
     })
 }
 
-/// The answer from the state machine's reply.
+/// Decodes the response from the state machine's reply.
 ///
 /// # Errors
 ///

@@ -18,7 +18,7 @@ use crate::node::{BoundedClock, KernelClock};
 pub use listen::{Allowance, Demand, Reach, Tls, TlsError};
 pub use raft::Zone;
 
-/// Everything that can be chosen about a node.
+/// A node's configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node's id: unique in its cluster, never zero. Default 1.
@@ -39,11 +39,11 @@ pub struct Config {
     pub advertise: Option<String>,
     /// The cluster that the node belongs to. Default: a single-node cluster.
     pub cluster: Cluster,
-    /// The zone that this node is in: whatever may fail as a whole. The node tells the cluster, which
-    /// remembers it, also when the node is started without one later. Default none.
+    /// This node's failure domain. The cluster records it, and keeps it if the node later starts
+    /// without one. Default none.
     pub zone: Option<Zone>,
-    /// A node that joins stays without a vote: a replica that serves reads, for a zone that no write
-    /// should wait for. Default false: it asks for a vote as soon as it has caught up.
+    /// A joining node stays a learner: a read replica, for a zone that no write should wait for.
+    /// Default false: it requests promotion once it has caught up.
     pub learner: bool,
     /// The time for which a voter in a more preferred zone must be up and caught up before
     /// leadership moves to it. Default 10 s, so that a flapping zone does not move the leader.
@@ -60,20 +60,18 @@ pub struct Config {
     /// Size of one file of the binary log. Default 16 MiB: some files are there even when the log is
     /// empty, and each costs three syncs.
     pub log_segment: ByteSize,
-    /// Log that is kept behind the state machine's last persisted state, so that a follower which
-    /// was away for a while needs no snapshot. While none lags, no more is kept than the data takes.
-    /// Default 64 MiB.
+    /// Log that is retained behind the last checkpoint, so that a lagging follower needs no
+    /// snapshot. While none lags, it is no larger than the data. Default 64 MiB.
     pub log_keep: ByteSize,
-    /// Memory that the storage engine may use for values that are on disk too. Values that are not
-    /// yet written there come on top (`checkpoint_dirty`). Default 4 GiB.
+    /// The storage engine's budget for caching values that are on disk. Dirty values are additional
+    /// (`checkpoint_dirty`). Default 4 GiB.
     pub engine_memory: ByteSize,
-    /// Memory for the latest changes, which watches go on from. Default 64 MiB.
+    /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub watch_history: ByteSize,
     /// Changed data after which the engine is checkpointed. Default 64 MiB.
     pub checkpoint_dirty: ByteSize,
-    /// Log written since the last checkpoint after which the engine is checkpointed and the log
-    /// cut, at the latest: little data is checkpointed sooner. It bounds what a restart replays.
-    /// Default 256 MiB.
+    /// The most log that is written between checkpoints, each of which compacts the log; a small
+    /// data set is checkpointed sooner. It bounds what a restart replays. Default 256 MiB.
     pub checkpoint_log: ByteSize,
     /// The configuration of the consensus core.
     pub raft: raft::Config,
@@ -95,7 +93,7 @@ pub struct Config {
     /// Bytes that wait to be sent to one other node; the oldest Raft messages are dropped for
     /// newer ones. Default 64 MiB.
     pub peer_queue_max: ByteSize,
-    /// After so long an unfinished write is answered with "unknown". Default 5 s.
+    /// The timeout after which a pending write gets an unknown outcome. Default 5 s.
     pub execute_timeout: Duration,
     /// The time for which requests wait for a leader before they are refused. Default 2 s, which
     /// covers an ordinary election.
@@ -110,13 +108,13 @@ pub struct Config {
     /// Free space on the disk below which writes are refused, so that there is room to run and to
     /// clean up. Default 128 MiB; zero turns the check off.
     pub disk_reserve: ByteSize,
-    /// A single call to write or sync the log that takes longer means that the disk is dead: the node
-    /// can't go on. Until then others lead, and it may come back. Default 60 s.
+    /// The node fails if one write or sync of the log takes longer. Before that, leadership moves
+    /// away and the disk may recover. Default 60 s.
     pub disk_hang_timeout: Duration,
     /// The action on a fatal error, such as a failed disk or a bug. Default: abort the process.
     pub on_fatal: OnFatal,
-    /// The clock that knows how wrong it may be, asked only under a lease policy that measures with
-    /// the true time. Default: the system's.
+    /// The clock with error bounds, used only by a lease policy that measures true time. Default:
+    /// the system's.
     pub bounded_clock: Arc<dyn BoundedClock>,
     /// By how many milliseconds this node's time of day is taken to be ahead: for tests of wrong
     /// clocks. Default 0.
@@ -143,7 +141,7 @@ pub enum Cluster {
         /// The founding members, including this node: id and gRPC address (`host:port`).
         peers: BTreeMap<NodeId, String>,
     },
-    /// A cluster that runs already: this node asks to become a member.
+    /// Join a running cluster.
     Join {
         /// The gRPC addresses of some members; one must answer.
         members: Vec<String>,
@@ -390,7 +388,7 @@ pub enum ConfigError {
     Address {
         /// Which field.
         field: &'static str,
-        /// What it holds.
+        /// The configured address.
         address: Box<str>,
     },
     /// The cluster has no name.
@@ -405,7 +403,7 @@ pub enum ConfigError {
     /// No address to join.
     #[error("joining a cluster needs the address of at least one member")]
     NobodyToJoin,
-    /// Nothing would ever get through.
+    /// A limit is zero, which would prevent all progress.
     #[error("{field} must be above zero")]
     Zero {
         /// Which field.

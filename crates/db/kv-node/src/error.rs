@@ -12,7 +12,7 @@ use crate::features::level::Feature;
 /// Why a node could not start. Each message says what to do.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The port can't be had.
+    /// The address cannot be bound.
     #[error("no port for gRPC clients and other nodes")]
     Listen(#[source] listen::Error),
     /// Another process works in the directory.
@@ -29,12 +29,12 @@ pub enum StartError {
     OtherIdentity {
         /// The directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The directory's owner.
         found: Box<str>,
-        /// Who wanted to use it.
+        /// The identity of the starting node.
         expected: Box<str>,
     },
-    /// The directory's node has company that an embedded node could not reach.
+    /// The directory belongs to a cluster with other members, which an embedded node cannot reach.
     #[error(
         "the data directory {} belongs to a cluster of several nodes: run its node with `kontiki serve`, \
          and use the addresses of the cluster instead of the directory", dir.display()
@@ -43,14 +43,14 @@ pub enum StartError {
         /// The directory.
         dir: PathBuf,
     },
-    /// A file that says whose the directory is can't be understood.
+    /// A metadata file of the directory is malformed.
     #[error("{} line {line} is not understood: {what}; restore the file from a backup of this node", file.display())]
     Malformed {
         /// The file.
         file: PathBuf,
         /// The line, from 1.
         line: usize,
-        /// What is wrong with it.
+        /// A description of the defect.
         what: &'static str,
     },
     /// The directory may hold formats that this node does not support.
@@ -73,12 +73,12 @@ pub enum StartError {
     /// The log can't be read or written during start.
     #[error(transparent)]
     LogWrite(#[from] wal::WalError),
-    /// A membership in the log can't be understood.
+    /// A membership in the log cannot be decoded.
     #[error(
         "the log holds a membership that this program does not understand: use the program that wrote it, or a newer one"
     )]
     Membership,
-    /// Log and state machine don't fit each other.
+    /// The log and the state machine are inconsistent.
     #[error(
         "the state machine in {} stands at {applied}, but the log ends at {last} and no snapshot explains it: \
          parts of the data directory are missing or of different age; restore all of it from one backup, \
@@ -87,7 +87,7 @@ pub enum StartError {
     Mismatch {
         /// The directory.
         dir: PathBuf,
-        /// Where the state machine stands.
+        /// The state machine's applied index.
         applied: stdx::LogIndex,
         /// Where the log ends.
         last: stdx::LogIndex,
@@ -101,32 +101,32 @@ pub enum StartError {
         #[source]
         source: engine::EngineError,
     },
-    /// This node's data is damaged, and the others could not help.
+    /// This node's data is corrupt, and resyncing from its peers failed.
     #[error(
         "this node can't read its data, and got none from the others: {reason}; start them first. If a \
          majority of them is lost for good, see `kontiki recover`"
     )]
     Unrepaired {
-        /// What the others said.
+        /// The reason that the resync failed.
         reason: Box<str>,
-        /// What is wrong with the data.
+        /// The corruption.
         #[source]
         damage: Box<Self>,
     },
-    /// The cluster did not take this node in.
+    /// The cluster refused to add this node.
     #[error("could not join: {reason}")]
     Join {
         /// Why.
         reason: Box<str>,
     },
-    /// The operating system refused something.
+    /// An I/O error.
     #[error("could not {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
         /// On what.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },

@@ -7,7 +7,8 @@ use stdx::GroupId;
 
 use crate::clock;
 
-/// The group that every node belongs to. It has the members, users and locks, and data; once it had all of it.
+/// The group that every node belongs to. It stores the membership, users and locks, and initially
+/// all slots.
 pub const HOME_GROUP: GroupId = GroupId::new(1);
 
 /// A random number, seeded by the operating system. Not for secrets.

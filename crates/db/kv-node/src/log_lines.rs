@@ -18,11 +18,11 @@ const MEMBERS: &str = "MEMBERS";
 /// Stands between the operations of an entry that has several. In keys and values `;` is escaped.
 const SEPARATOR: &str = " ; ";
 
-/// Shows entries as operations in the words of Redis, one entry in a line.
+/// Renders entries as Redis commands, one entry per line.
 ///
-/// An entry of plain `SET`s is read back from its text, and what stands behind it: the cluster's time
-/// and, unless they are the first, the number of the rules that the entry follows.
-/// Whatever else an entry holds stands behind the text as it was, in hexadecimal.
+/// An entry of plain `SET`s is reconstructed from its text and a suffix: the cluster time and,
+/// unless it is the first, the version of the entry's rules. Any other entry follows its text
+/// verbatim, in hexadecimal.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogLines;
 

@@ -105,13 +105,13 @@ impl Node {
         self.listen_address
     }
 
-    /// The connections of gRPC clients, once: for `tonic`'s `serve_with_incoming`. None come to an
-    /// embedded node.
+    /// Takes the incoming gRPC connections, for `tonic`'s `serve_with_incoming`. It succeeds once,
+    /// and an embedded node has no connections.
     pub const fn grpc_incoming(&mut self) -> Option<mpsc::Receiver<TcpStream>> {
         self.grpc.take()
     }
 
-    /// Becomes `Some` when the node can't go on, with the reason.
+    /// Becomes `Some` with the reason when the node fails.
     #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.handle.home().node().failed.subscribe()

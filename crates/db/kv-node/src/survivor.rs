@@ -47,7 +47,7 @@ pub struct Survivor {
     damage: Option<CorruptError>,
 }
 
-/// A cluster that was made of a survivor.
+/// A cluster that was recovered from a surviving node's directory.
 #[derive(Clone, Debug)]
 pub struct Revived {
     /// The new cluster's number.
@@ -73,7 +73,7 @@ pub struct Revived {
 pub struct Found {
     /// The group.
     pub group: GroupId,
-    /// The node that knew the most of it.
+    /// The node with the most advanced log of it.
     pub node: NodeId,
     /// Its last entry.
     pub revision: LogIndex,
@@ -139,7 +139,7 @@ impl Survivor {
         &self.members
     }
 
-    /// Term and index of its last entry: the higher, the more it knows. Nothing if its log is damaged.
+    /// The term and index of its last entry; `None` if its log is corrupt.
     #[must_use]
     pub const fn last(&self) -> Option<(Term, LogIndex)> {
         self.last
@@ -191,11 +191,12 @@ impl Survivor {
         read.map_err(|source| SurvivorError::Engine { dir, source })
     }
 
-    /// Makes a cluster of it, in a directory that isn't there yet or is empty.
+    /// Creates a new cluster from it, in a missing or empty directory.
     ///
     /// # Errors
     ///
-    /// When the directory is taken, the disk full, or the storage engine damaged. Nothing is left then.
+    /// If the directory is in use, the disk is full, or the storage engine is corrupt. Nothing is
+    /// left behind then.
     pub fn revive(self, into: &Path) -> Result<Revived, SurvivorError> {
         if self.has_groups() {
             return Self::revive_together(&[self], into, Lost::Refuse);

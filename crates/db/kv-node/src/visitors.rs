@@ -119,7 +119,7 @@ impl Connections {
         }
     }
 
-    /// Counts a connection, for as long as it is open.
+    /// Counts a connection while it is open.
     pub fn receive(&self, door: Door, stream: Stream) -> CountedStream {
         let (peer, local) = (stream.peer_addr().ok(), stream.socket().local_addr().ok());
         CountedStream {

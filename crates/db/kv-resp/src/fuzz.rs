@@ -12,7 +12,7 @@ use super::limits;
 ///
 /// # Panics
 ///
-/// When it doesn't: that is the finding.
+/// If a check fails, which the fuzzer reports.
 pub fn fuzz_commands(data: &[u8]) {
     let table = CommandTable::new();
     let mut decoder = Decoder::new(limits::REQUEST);

@@ -47,9 +47,10 @@ const NOT_ENCRYPTED: &str = "-ERR this port speaks TLS only: redis-cli wants --t
 pub struct Options {
     /// Where to listen, `host:port`; port 0 takes a free one. Default `127.0.0.1:6379`.
     pub listen: String,
-    /// Who may reach `listen`; an address that is too open is refused. Default this machine only.
+    /// The clients that may reach `listen`; a more exposed address is refused. Default: loopback
+    /// only.
     pub reach: Reach,
-    /// Clients at once; more are refused. `CONFIG SET maxclients` changes it. Default 10,000.
+    /// The limit on concurrent clients. `CONFIG SET maxclients` changes it. Default 10,000.
     pub clients_max: usize,
     /// Threads that serve clients. Default: half of the CPUs, at least 1.
     pub threads: NonZeroUsize,
@@ -109,7 +110,7 @@ impl RespServer {
     ///
     /// # Errors
     ///
-    /// When the address can't be listened on or a thread can't be started.
+    /// When the address cannot be bound or a thread can't be started.
     pub fn start(handle: Handle, options: &Options) -> Result<Self, RespError> {
         let socket = listen::bind(&options.listen, options.reach).map_err(RespError::Listen)?;
         let local = socket.local_addr();

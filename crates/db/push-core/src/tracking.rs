@@ -51,7 +51,7 @@ impl Tracking {
         evicted
     }
 
-    /// Makes a client hear of every change of a key with this prefix.
+    /// Subscribes a client to invalidations of all keys with this prefix.
     pub fn follow(&mut self, client: u64, prefix: Bytes) {
         self.prefixes.entry(prefix).or_default().insert(client);
     }

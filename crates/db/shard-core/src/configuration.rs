@@ -391,7 +391,7 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Makes all shares equal, give or take one.
+    /// Equalizes the groups' slot counts to within one.
     #[must_use]
     pub fn balance(&self) -> Self {
         let mut next = self.next();

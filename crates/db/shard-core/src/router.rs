@@ -36,7 +36,7 @@ pub enum Order {
 
 /// What [`route`] needs from a node, or from a simulated one.
 pub trait Router: Coordinator<Error: Clone + Sync> {
-    /// The slot at which a `Scan` cursor stands.
+    /// The slot of a `Scan` cursor.
     fn slot_of_cursor(&self, cursor: u64) -> u16;
 
     /// Counts a command towards the load of its slots.

@@ -46,7 +46,7 @@ pub enum Token<'a> {
     Simple(&'a str),
     /// An error.
     Error(&'a str),
-    /// A group, followed by so many replies. Keys and values count separately.
+    /// A group, followed by this many replies. Keys and values count separately.
     Group(Group, usize),
 }
 

@@ -323,7 +323,7 @@ impl StateMachine {
         self.shards.as_ref().map(|shards| &shards.here)
     }
 
-    /// Why a command that only looks can't be answered here, if it can't.
+    /// Why a read-only command cannot be answered here, if it cannot.
     #[must_use]
     pub fn refusal(&self, command: &Command<'_>) -> Option<ReplyError> {
         if self.sealed_restore().is_some() {
@@ -362,7 +362,7 @@ impl StateMachine {
         migrations.collect()
     }
 
-    /// The parts whose keys the group holds since `until_ms` or longer.
+    /// The prepared parts that have held their locks since `until_ms` or earlier.
     #[must_use]
     pub fn parts_since(&self, until_ms: u64) -> Vec<HeldPart> {
         let parts = self.shards.iter().flat_map(|shards| &shards.parts);
@@ -376,7 +376,7 @@ impl StateMachine {
         old.collect()
     }
 
-    /// The versions above which new keys of some slots begin, where there were any.
+    /// The version floors of those of the slots that have one.
     #[must_use]
     pub fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)> {
         let Some(versions) = &self.versions else {

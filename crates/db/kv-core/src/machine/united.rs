@@ -53,11 +53,10 @@ impl StateMachine {
         counted
     }
 
-    /// The state of a group that has everything which these have, the home group first; and what
-    /// [`Self::divide`] says. `None` if some slot is in none.
+    /// The merged state of these groups, the home group first, and the result of [`Self::divide`].
+    /// `None` if some slot is in no group.
     ///
-    /// Records of the system that are about this cluster are left out, also where there is but one
-    /// group.
+    /// Cluster-specific system records are left out, even if there is only one group.
     #[must_use]
     pub fn unite(groups: &[&Self]) -> Option<(Self, Vec<SlotSet>)> {
         let home = groups.first()?;
@@ -86,7 +85,7 @@ impl StateMachine {
         Some((united, counted))
     }
 
-    /// The same without records of the system.
+    /// The same without system records.
     #[must_use]
     pub fn without_system(self) -> Self {
         let system = SystemRecords::default();

@@ -87,7 +87,7 @@ impl Bounds<'_> {
         checked.map_err(|denied| self.forbid(command, denied))
     }
 
-    /// Whether all keys with a prefix may be looked at, with their values or without.
+    /// Whether all keys with a prefix may be listed, with or without their values.
     ///
     /// # Errors
     ///

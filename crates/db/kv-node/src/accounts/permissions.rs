@@ -67,7 +67,7 @@ pub struct Permissions {
 pub enum Place {
     /// This machine, or a network that is configured as trusted.
     Near,
-    /// From another machine: only with a proof.
+    /// Another machine: the client must authenticate.
     Far,
 }
 
@@ -120,7 +120,7 @@ impl Known {
         }
     }
 
-    /// Whether there are no bounds to what this user may do.
+    /// Whether this user has all permissions.
     #[must_use]
     pub const fn is_unrestricted(&self) -> bool {
         self.is_unrestricted
@@ -223,7 +223,8 @@ impl Permissions {
         permissions
     }
 
-    /// Entries were applied, or a snapshot installed: the records are these now, or already newer.
+    /// Updates the users from the system records, after entries were applied or a snapshot was
+    /// installed.
     #[inline]
     pub fn applied(&self, records: &SystemRecords) {
         if records.revision() > self.revision.load(Ordering::Acquire) {
@@ -264,7 +265,7 @@ impl Permissions {
         self.latest.load(Ordering::Acquire) != 0 || !self.is_settled.load(Ordering::Acquire)
     }
 
-    /// Whether this node has heard neither of a user nor, since it started, that there are none.
+    /// Whether this node has yet to learn, since it started, whether the cluster has users.
     pub fn are_unheard_of(&self) -> bool {
         self.latest.load(Ordering::Acquire) == 0 && !self.is_settled.load(Ordering::Acquire)
     }
@@ -417,7 +418,7 @@ fn forget_passwords(before: &Users, users: &Users) {
 }
 
 impl Caller {
-    /// Whether there are no bounds to what it may do.
+    /// Whether it has all permissions.
     #[inline]
     #[must_use]
     pub fn is_unrestricted(&self) -> bool {
@@ -436,7 +437,7 @@ impl Caller {
         self.place
     }
 
-    /// After it changed its own password: it knows the new one.
+    /// Keeps the caller authenticated after it changed its own password.
     pub fn knows(&mut self, known: &Arc<Known>) {
         if let Some(hash) = known.hashes.last() {
             self.proof = Proof::Password(Arc::clone(hash));

@@ -29,7 +29,7 @@ pub enum Scope {
     Present,
 }
 
-/// Why users weren't changed. The texts that Redis has are the same.
+/// Why a change of users was refused. The messages match Redis's where it has them.
 #[derive(Clone, Debug, Error)]
 pub enum UserError {
     /// The name or a rule is invalid.

@@ -33,8 +33,9 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// See [`AdminError`]; only the leader can do it. In a cluster with a [controller](crate::shards::CONTROLLER), a leader that
-    /// is to remove itself hands over, and names the node that can do it now.
+    /// See [`AdminError`]; only the leader can do it. In a cluster with a
+    /// [controller](crate::shards::CONTROLLER), a leader that is to remove itself transfers
+    /// leadership, and names the new leader.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), AdminError> {
         self.home
             .do_without(node)
@@ -45,8 +46,8 @@ impl Admin {
         self.home.dismiss(node).await
     }
 
-    /// Chooses how the cluster's leaders serve linearizable reads by themselves. Nothing happens if
-    /// it is so already.
+    /// Sets the lease policy, by which leaders serve linearizable reads locally. Does nothing if it
+    /// is unchanged.
     ///
     /// # Errors
     ///
@@ -120,7 +121,7 @@ impl Admin {
         self.home.add_member(node, address).await
     }
 
-    /// Makes a learner that has caught up a voter.
+    /// Promotes a learner that has caught up to voter.
     ///
     /// # Errors
     ///

@@ -84,7 +84,7 @@ impl Database {
         Box::pin(self.home.execute_anywhere(batch, order))
     }
 
-    /// Whether reads may go into the log. Not where people read it: it would be full of them.
+    /// Whether reads may go into the log. False for the text format, which they would clutter.
     #[must_use]
     pub fn logs_reads(&self) -> bool {
         self.home.node().config.log_format == LogFormat::Binary
@@ -142,7 +142,7 @@ impl Database {
         Ok(guard.confirm().then_some(found))
     }
 
-    /// Reads from what is applied here, if that is certainly at most so old right now. `None`: ask
+    /// Reads the locally applied state if its staleness is provably within the bound. `None`: ask
     /// for a proof with [`Self::wait_for_proof`].
     ///
     /// # Errors

@@ -446,7 +446,7 @@ impl Monitor {
         self.home.transport.stores().into_iter().collect()
     }
 
-    /// Whether a member has come back with another data directory.
+    /// Whether a member has returned with a different data directory.
     #[must_use]
     pub fn has_lost_data(&self, node: NodeId) -> bool {
         self.home.transport.has_lost_data(node)

@@ -8,10 +8,10 @@ use core::fmt::Debug;
 
 use raft::TrueTime;
 
-/// A clock that tells bounds of the true time.
+/// A clock that reports bounds on the true time.
 pub trait BoundedClock: Debug + Send + Sync {
-    /// The true time is within these bounds now, in nanoseconds since 1970; `None` when the clock
-    /// isn't sure, which costs round trips and no more.
+    /// The current bounds on the true time, in nanoseconds since 1970; `None` if they are unknown,
+    /// which only costs round trips.
     fn read(&self) -> Option<TrueTime>;
 }
 

@@ -56,7 +56,7 @@ pub(crate) struct ReplicaHandle {
     pub(crate) transport: Transport,
 }
 
-/// Permission to read what is applied here, as long as it can be confirmed.
+/// Permission to read the locally applied state, subject to confirmation.
 ///
 /// Read through [`Self::view`], then ask [`Self::confirm`], and only then answer.
 #[derive(Debug)]

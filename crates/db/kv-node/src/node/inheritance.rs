@@ -28,7 +28,7 @@ pub(crate) struct Inheritance {
 pub enum Scope<'a> {
     /// These keys.
     Keys(&'a [&'a [u8]]),
-    /// Every key that begins like this.
+    /// Every key with this prefix.
     Prefix(&'a [u8]),
 }
 

@@ -137,7 +137,7 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// [`ReplyError::Fenced`] when it isn't held under this token any more.
+    /// [`ReplyError::Fenced`] if the fencing token is stale.
     pub async fn renew_lock(&self, fence: Fence<'_>, ttl: Duration) -> Result<(), LockError> {
         check_name(fence.name)?;
         let ttl_ms = check_ttl(ttl)?;

@@ -27,7 +27,7 @@ pub(crate) enum Push {
     Notice(Notice),
 }
 
-/// Something that a client is sent without having asked for it.
+/// A message that is pushed to a client.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Notice {
     /// A published message.

@@ -27,7 +27,7 @@ pub enum Freshness {
     Linearizable,
     /// It shows every write that was acknowledged longer ago than this.
     Within(Duration),
-    /// Whatever the asked node has.
+    /// The node's local state, however stale.
     Any,
 }
 

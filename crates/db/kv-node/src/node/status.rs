@@ -64,7 +64,7 @@ pub struct NodeStatus {
     pub applied: LogIndex,
     /// The first index that is still in the log.
     pub first_index: LogIndex,
-    /// All members, and (at the leader) how far each is.
+    /// All members and, at the leader, their progress.
     pub members: Vec<MemberStatus>,
     /// Disk usage.
     pub disk: DiskStatus,
@@ -80,7 +80,7 @@ pub struct NodeStatus {
     pub lease_policy: LeasePolicy,
     /// The preferred zones for leaders, best first.
     pub preferred_zones: Vec<Zone>,
-    /// In how many zones an entry must be before it is committed; up to 1: it doesn't matter.
+    /// The number of zones that a commit must span; 0 and 1 impose no constraint.
     pub commit_zones: u8,
     /// Why writes wait, as far as this node knows.
     pub trouble: Option<Box<str>>,
@@ -118,7 +118,7 @@ pub struct MemberStatus {
     pub state: &'static str,
     /// Its zone, if it has one.
     pub zone: Option<Zone>,
-    /// By how many milliseconds its time of day is ahead of the cluster's, if it was heard of lately.
+    /// Its wall clock's offset from the cluster's in milliseconds, if it has reported recently.
     pub clock_ahead_ms: Option<i64>,
 }
 
@@ -142,7 +142,7 @@ pub struct DiskStatus {
 /// A checkpoint of the data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Saved {
-    /// When it was whole, in seconds since 1970.
+    /// Its completion time, in seconds since 1970.
     pub at_seconds: u64,
     /// Its duration.
     pub took_seconds: u64,
@@ -155,7 +155,7 @@ pub struct DataStatus {
     pub keys: u64,
     /// Keys with an expiry.
     pub expiring_keys: u64,
-    /// Keys that have expired since the start, those included whose end was replayed from the log.
+    /// Keys that have expired since the start, including expirations replayed from the log.
     pub expired_keys: u64,
     /// Bytes that keys and values take in memory.
     pub memory_bytes: u64,
@@ -183,7 +183,7 @@ pub struct LineStatus {
     pub dropped: u64,
     /// Clients that were refused because there were too many.
     pub refused: u64,
-    /// Lines that were executed or made no sense.
+    /// Lines that were executed or invalid.
     pub requests: u64,
     /// Lines that were answered with an error.
     pub errors: u64,

@@ -10,7 +10,7 @@ use crate::error::{AdminError, ExecuteError, ReadError};
 /// Why a change was not made.
 #[derive(Debug, Error)]
 pub enum ShardError {
-    /// It makes no sense.
+    /// The change is invalid.
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// A group can only be on nodes that belong to the cluster.
@@ -19,7 +19,7 @@ pub enum ShardError {
     /// The latest configuration can't be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// Nothing was written, or perhaps it was.
+    /// Writing the configuration failed, or has an unknown outcome.
     #[error(transparent)]
     Execute(#[from] ExecuteError),
     /// The members of a group can't be changed at the moment.
@@ -28,7 +28,8 @@ pub enum ShardError {
     /// Others were always faster.
     #[error("others change the groups again and again: try again later")]
     Contended,
-    /// Only the last thousand are kept, and fewer of large ones.
+    /// The configuration is no longer retained. Only the last thousand are, and fewer of large
+    /// ones.
     #[error("configuration {0} is not known (any more)")]
     Forgotten(u64),
     /// The state machine refused.

@@ -27,7 +27,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Shifts that are remembered.
 const LEFT_MAX: usize = 1_000;
 
-/// Why changes can't be told, or no more.
+/// Why a stream of changes could not start or has ended.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FollowError {
     /// One group's watch failed.
@@ -60,7 +60,7 @@ pub enum FollowError {
     },
 }
 
-/// The first revisions that are wanted of some groups.
+/// The start revision of each group.
 pub type Places = BTreeMap<GroupId, LogIndex>;
 
 /// What one group told, or why it tells no more.

@@ -52,7 +52,7 @@ pub struct Topology {
     pub places: Vec<Place>,
     /// Each group's nodes with a known RESP address, its leader first.
     pub groups: BTreeMap<GroupId, Vec<NodeId>>,
-    /// Runs of slots, and who has them.
+    /// Slot ranges and their owners.
     pub runs: Vec<(u16, u16, GroupId)>,
 }
 

@@ -9,16 +9,16 @@ use thiserror::Error;
 
 use crate::error::StartError;
 
-/// Why no cluster can be made of a survivor. Its directory is as it was.
+/// Why no cluster can be recovered from a survivor. Its directory is unchanged.
 #[derive(Debug, Error)]
 pub enum SurvivorError {
-    /// There is nothing to begin with.
+    /// The directory holds no node's data.
     #[error("{} holds no node's data", dir.display())]
     NoNode {
         /// The directory.
         dir: PathBuf,
     },
-    /// Nothing may be overwritten.
+    /// The target directory is not empty.
     #[error("{} is there and not empty", dir.display())]
     Taken {
         /// The directory.
@@ -30,7 +30,7 @@ pub enum SurvivorError {
         /// Which slots.
         slots: SlotSet,
     },
-    /// There was nothing before, and not everything came.
+    /// The cluster was in the middle of a restore, so it has no complete data.
     #[error("a backup was being restored: restore it again, into a new cluster")]
     Restoring,
     /// The directory can't be used.
@@ -72,14 +72,14 @@ pub enum SurvivorError {
         #[source]
         source: engine::EngineError,
     },
-    /// The operating system refused something.
+    /// An I/O error.
     #[error("could not {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
         /// On what.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },

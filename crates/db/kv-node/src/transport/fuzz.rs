@@ -25,7 +25,7 @@ use crate::transport::stream::take_revisions;
 ///
 /// # Panics
 ///
-/// When anything but an error comes of bytes that aren't understood: that is the finding.
+/// If invalid bytes cause anything but an error, which the fuzzer reports.
 pub fn fuzz_frames(data: &[u8]) {
     read(data);
     if data.len() >= HEADER_BYTES {
