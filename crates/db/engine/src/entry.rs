@@ -280,12 +280,11 @@ impl Entry {
 
 /// The size of a page's entry that would have `len` bytes without padding; `None` if it gets none.
 ///
-/// With the allocator's own size classes, a page would move after every fourth insertion.
+/// From 512 bytes on, the allocator rounds up as much anyway. Coarser sizes are no faster.
 #[inline]
 const fn padded_size(len: usize) -> Option<usize> {
     match len + PADDING_FIELD {
-        len @ 129..=512 => Some(len.next_multiple_of(128)),
-        len @ 513..=1_280 => Some(len.next_multiple_of(256)),
+        len @ 129..=1_280 => Some(len.next_multiple_of(128)),
         _ => None,
     }
 }

@@ -153,7 +153,7 @@ pub trait Records {
     }
 
     /// See [`crate::Table::peek_all`].
-    fn peek_all(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(Option<crate::Record<'_>>)) {}
+    fn peek_all(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(Option<Found<'_>>)) {}
 
     /// A number that differs each time that an absent key is created. Only writes need it.
     fn id_salt(&self, _key: &[u8]) -> u64 {

@@ -15,7 +15,7 @@ use crate::execution::Execution;
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use crate::opcode::{CALL, Description, Effect, Found, KeyAccess, Keys, Records};
 use crate::reply::Reply;
-use crate::table::{Record, Table};
+use crate::table::Table;
 use crate::time::ClusterTime;
 use crate::wire::{DecodeError, put_number, put_string, take_count, take_number, take_string};
 
@@ -277,7 +277,7 @@ impl<R: Records + ?Sized> Records for Erased<'_, R> {
         })
     }
 
-    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
+    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Found<'_>>)) {
         self.records.peek_all(keys, visit);
     }
 

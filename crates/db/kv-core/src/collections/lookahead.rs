@@ -127,10 +127,10 @@ impl Lookahead {
             pages.records.peek_all(keys, &mut |record| {
                 if let Some(&(nth, _)) = searches.next()
                     && let Some((page, level)) = self.searches[nth].pending.take()
-                    && let Some(record) = record.filter(|it| it.meta.kind == Kind::Page)
-                    && NodeRef(record.value).level() == level
+                    && let Some((_, bytes)) = record.filter(|(meta, _)| meta.kind == Kind::Page)
+                    && NodeRef(&bytes).level() == level
                 {
-                    self.step(nth, page, NodeRef(record.value));
+                    self.step(nth, page, NodeRef(&bytes));
                 }
             });
             searches.for_each(|(nth, _)| self.searches[*nth].pending = None);

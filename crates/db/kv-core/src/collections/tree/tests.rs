@@ -9,7 +9,7 @@ use stdx::Prng;
 use crate::collections::{Done, Keyspace, Map, is_reserved, transact};
 use crate::execution::Execution;
 use crate::opcode::{Found, Records};
-use crate::{ClusterTime, Kind, MapTable, Record, Table};
+use crate::{ClusterTime, Kind, MapTable, Table};
 
 fn on_map(table: &mut MapTable, mut work: impl FnMut(&mut Keyspace<'_>, Map) -> Done) {
     let mut execution = Execution {
@@ -110,8 +110,10 @@ impl Records for Counted<'_> {
         Ok(found)
     }
 
-    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
-        self.0.peek_all(keys, visit);
+    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Found<'_>>)) {
+        self.0.peek_all(keys, &mut |it| {
+            visit(it.map(|it| (it.meta, it.value.into())));
+        });
     }
 }
 
