@@ -112,7 +112,7 @@ impl Records for Counted<'_> {
 
     fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Found<'_>>)) {
         self.0.peek_all(keys, &mut |it| {
-            visit(it.map(|it| (it.meta, it.value.into())))
+            visit(it.map(|it| (it.meta, it.value.into())));
         });
     }
 }
