@@ -52,6 +52,12 @@ pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
+fn tables(dir: &Path) -> Vec<PathBuf> {
+    let mut files = files(dir);
+    files.retain(|file| file.parent().unwrap().ends_with("tables"));
+    files
+}
+
 #[test]
 fn a_checkpoint_without_room_is_undone_and_leaves_nothing_behind() {
     let dir = temporary();
@@ -59,7 +65,8 @@ fn a_checkpoint_without_room_is_undone_and_leaves_nothing_behind() {
     fill(&engine, 1, 100);
     engine.checkpoint().unwrap();
     fill(&engine, 2, 100);
-    let mut leftovers = Vec::new();
+    // The number of other files depends on when the background compaction runs.
+    let count = tables(dir.path()).len();
     for bytes in [50, 500, 1_000, 5_000] {
         engine.set_checkpoint_budget(Some(bytes));
         let error = engine.checkpoint().unwrap_err();
@@ -69,13 +76,10 @@ fn a_checkpoint_without_room_is_undone_and_leaves_nothing_behind() {
         check(&engine, 2, 100);
         assert!(engine.stats().dirty_bytes > 10_000);
         assert_eq!(engine.stats().checkpoint_index, 1);
-        leftovers.push(files(dir.path()).len());
+        // Half a table each time, which the next attempt removes first.
+        let left = tables(dir.path());
+        assert!(left.len() <= count + 1, "{left:?}");
     }
-    // Half a table each time, which the next attempt removes first.
-    assert!(
-        leftovers.is_sorted_by(|one, two| one >= two),
-        "{leftovers:?}"
-    );
     fill(&engine, 3, 100);
     engine.set_checkpoint_budget(None);
     assert_eq!(engine.checkpoint().unwrap(), LogIndex::new(3));
@@ -106,8 +110,7 @@ fn records_that_are_changed_over_and_over_take_their_size_a_few_times_at_most() 
         apply(&engine, &batch);
     };
     let tables = || {
-        let tables = files(dir.path()).into_iter();
-        let tables = tables.filter(|file| file.parent().unwrap().ends_with("tables"));
+        let tables = tables(dir.path()).into_iter();
         tables
             .map(|file| file.metadata().unwrap().len())
             .sum::<u64>()
