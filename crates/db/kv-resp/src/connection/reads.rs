@@ -242,7 +242,8 @@ impl Connection {
                     encoder.error(CommandError::generic(why).text());
                     stats.errors.add(1);
                 }
-                continue;
+                // What follows has no qualified keys yet, if a database other than 0 is selected.
+                break;
             }
             let Ok(command) = admit(&self.frontend, &self.auth, &request) else {
                 break;

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use crate::cluster::{TestCluster, n, within};
 use crate::topology::{listen, three_groups};
 
-/// Requests, each with its reply, in which spaces stand for line ends.
+/// Requests, each with its reply, in which spaces stand for line ends. `<empty>` is an empty line.
 const TRANSCRIPT: &str = "\
     MSET a 0 b 0 => +OK
     SELECT 1 => +OK
@@ -20,6 +20,7 @@ const TRANSCRIPT: &str = "\
     DBSIZE => :3
     KEYS [ab] => *1 $1 a
     TYPE h => +hash
+    GET c <empty> GET c <empty> EXISTS b => $1 1 $1 1 :0
     WATCH a => +OK
     SELECT 0 => +OK
     SET a changed => +OK
@@ -86,6 +87,7 @@ async fn assert_transcript(handle: Handle) {
     let (requests, replies): (Vec<_>, Vec<_>) = lines.unzip();
     let mut stream = TcpStream::connect(server.local_addr()).await.unwrap();
     let (sent, mut found) = (requests.join("\r\n") + "\r\n", String::new());
+    let sent = sent.replace(" <empty> ", "\r\n\r\n");
     stream.write_all(sent.as_bytes()).await.unwrap();
     within("the replies", stream.read_to_string(&mut found))
         .await
