@@ -9,7 +9,7 @@ use std::sync::mpsc::Receiver;
 use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
-use stdx::NodeId;
+use raft::PeerProgress;
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
@@ -213,24 +213,20 @@ impl Runner {
     }
 }
 
-/// Gives the leadership of a group to another voter, if this node has it and there is one.
+/// Gives the leadership of a group to another voter, if this node has it and one is reachable.
 async fn transfer_leadership(handle: ReplicaHandle, limit: Duration) {
-    let snapshot = handle.replica.published.snapshot();
-    let own = handle.node().identity.node;
-    let is_other = |voter: &NodeId| *voter != own;
-    if snapshot.role != Role::Leader || !snapshot.membership.voters.iter().any(is_other) {
-        return;
-    }
-    let (group, outcome) = (
-        handle.replica.group,
-        timeout(limit, handle.transfer(None)).await,
-    );
+    let (group, snapshot) = (handle.replica.group, handle.replica.published.snapshot());
+    // Raft still counts on a voter that stopped a moment ago, and would wait for it.
     let live = handle.transport.live_nodes();
-    let is_last = !(snapshot.membership.voters.iter()).any(|it| is_other(it) && live.contains(it));
-    match outcome {
+    let voters = snapshot.progress.iter().filter(|peer| peer.voter);
+    let (up, down): (Vec<&PeerProgress>, Vec<_>) = voters.partition(|peer| live.contains(&peer.id));
+    let best = up.iter().max_by_key(|peer| (!peer.unfit, peer.matched));
+    let Some(best) = best.filter(|_| snapshot.role == Role::Leader) else {
+        return;
+    };
+    let to = (!down.is_empty()).then_some(best.id);
+    match timeout(limit, handle.transfer(to)).await {
         Ok(Ok(leader)) => tracing::info!("handed leadership to {leader}"),
-        // The whole cluster is being stopped, or is unavailable already.
-        _ if is_last => {}
         Ok(Err(error)) => tracing::warn!("could not transfer the leadership of {group}: {error}"),
         Err(_) => tracing::warn!("could not transfer the leadership of {group} in time"),
     }
