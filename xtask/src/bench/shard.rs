@@ -5,7 +5,7 @@ mod simulated;
 mod table;
 
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
@@ -27,6 +27,9 @@ const LONG_KEYS: u64 = 115_000;
 const LONG_BYTES: u64 = 1_000;
 /// So often those go there and back: once takes two seconds.
 const LONG_TRIPS: u32 = 3;
+/// Within this time after a migration, the nodes begin to compact its source and to move their
+/// watch history to disk. That must not count as latency without migration.
+const CLEAN_UP_DELAY: Duration = Duration::from_secs(8);
 /// The slots that move, half of them, and the others.
 const MOVING: &str = "0-14335";
 const HALF: &str = "0-7167";
@@ -104,6 +107,7 @@ fn measure(programs: &Programs, seconds: u64) -> Result<Round> {
         found.loaded = Some(megabytes * durations.len() as f64 / durations.iter().sum::<f64>());
     }
     cluster.shard(&["move", HALF, "2"])?;
+    thread::sleep(CLEAN_UP_DELAY);
     cluster.wait_until_idle();
     // As long as the other: checkpoints come by themselves, too.
     let began = Stolen::now()?;

@@ -13,8 +13,9 @@ use crate::bench::rows::Rows;
 use crate::bench::systems::System::{self, Etcd3, Kontiki1, Kontiki3, Valkey};
 use crate::bench::systems::{Programs, Running, ask};
 
-/// The pause between the end of background work and measuring memory, for allocators to release it.
-const REST: Duration = Duration::from_secs(3);
+/// The pause between the end of background work and measuring memory. Allocators release theirs in
+/// it, and a node moves its watch history to disk after about five idle seconds.
+const REST: Duration = Duration::from_secs(10);
 
 /// A system with some number of keys.
 #[derive(Clone, Copy, Debug, Default)]
