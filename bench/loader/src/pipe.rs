@@ -11,8 +11,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-/// The requests that may wait to be sent on a shared stream.
-const QUEUED_MAX: usize = 256;
+/// The most clients of a shared stream. With more requests in flight, it ends.
+const CLIENTS_MAX: usize = 4_096;
 
 /// A client's end of a stream. Each client has one request in flight.
 #[derive(Debug)]
@@ -29,11 +29,11 @@ impl Pipe {
     }
 
     pub async fn shared(mut client: KvClient<Channel>) -> Result<Self, Status> {
-        let (requests, stream) = mpsc::channel(QUEUED_MAX);
+        let (requests, stream) = mpsc::channel(CLIENTS_MAX);
         // Responses come in request order. This holds at most one caller per client.
-        let (sent, callers) = fifo::channel::<oneshot::Sender<BatchResponse>>();
+        let (sent, callers) = fifo::sync_channel::<oneshot::Sender<BatchResponse>>(CLIENTS_MAX);
         let stream = ReceiverStream::new(stream)
-            .map_while(move |(request, caller)| sent.send(caller).ok().map(|()| request));
+            .map_while(move |(request, caller)| sent.try_send(caller).ok().map(|()| request));
         let mut responses = client.pipeline(stream).await?.into_inner();
         tokio::spawn(async move {
             // After a failure the callers are dropped, and each counts an error.
