@@ -5,10 +5,28 @@ use clap::ValueEnum;
 
 use crate::{api, runner, sh, suite, tidy};
 
+const CLIPPY: sh::Cargo = sh::Cargo {
+    args: &[
+        "clippy",
+        "--quiet",
+        "--workspace",
+        "--all-targets",
+        "--",
+        "-D",
+        "warnings",
+    ],
+    env: &[],
+};
+
+/// The static checks that compile the workspace.
+pub(crate) const LINTS: [sh::Cargo; 2] = [CLIPPY, suite::API_DOCS];
+
 /// One job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Job {
-    /// Format, tidy, clippy and the API documentation, with warnings denied.
+    /// The checks that compile nothing: format, tidy and the released API.
+    Sources,
+    /// `sources`, then clippy and the API documentation, with warnings denied.
     Smoke,
     /// Every test, as `cargo xtask test`.
     Test,
@@ -23,6 +41,7 @@ pub(crate) fn run(jobs: &[Job]) -> Result<()> {
     let default = [Job::Smoke, Job::Test, Job::Deny];
     for job in if jobs.is_empty() { &default } else { jobs } {
         match job {
+            Job::Sources => sources()?,
             Job::Smoke => smoke()?,
             Job::Test => runner::run(&runner::TestArgs::default())?,
             Job::Sim => sim()?,
@@ -33,6 +52,11 @@ pub(crate) fn run(jobs: &[Job]) -> Result<()> {
 }
 
 fn smoke() -> Result<()> {
+    sources()?;
+    LINTS.into_iter().try_for_each(sh::Cargo::run)
+}
+
+fn sources() -> Result<()> {
     sh::run_cargo(&["fmt", "--all", "--", "--check"], &[])?;
     tidy::run()?;
     if api::has_history() {
@@ -40,17 +64,7 @@ fn smoke() -> Result<()> {
     } else {
         eprintln!("api: NOT CHECKED, because this clone lacks the released commits");
     }
-    let clippy = [
-        "clippy",
-        "--quiet",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-D",
-        "warnings",
-    ];
-    sh::run_cargo(&clippy, &[])?;
-    suite::api_docs()
+    Ok(())
 }
 
 /// Seeds differ with each commit and can be run again from it.

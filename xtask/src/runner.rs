@@ -5,6 +5,7 @@
 //! machine has spare CPU for.
 
 mod attempt;
+mod background;
 mod discover;
 mod load;
 mod policy;
@@ -19,10 +20,10 @@ use anyhow::{Result, ensure};
 use clap::Args;
 
 use crate::runner::attempt::{Attempt, Scratch};
+use crate::runner::background::Background;
 use crate::runner::discover::Test;
 use crate::runner::load::Load;
 use crate::runner::report::Report;
-use crate::sh;
 
 /// The most real-time tests per core. They mostly wait.
 const WAITING_PER_CORE: usize = 4;
@@ -45,6 +46,9 @@ pub(crate) struct TestArgs {
     /// Kill a test after this many seconds instead of 300.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
+    /// Also run clippy and build the API documentation, in the CPU time that the tests leave idle.
+    #[arg(long, conflicts_with = "list")]
+    lint: bool,
     /// List the tests and how each is run, without running them.
     #[arg(long)]
     list: bool,
@@ -72,6 +76,8 @@ pub(crate) fn run(args: &TestArgs) -> Result<()> {
         timeout: Duration::from_secs(args.timeout.unwrap_or(300)),
         report: Report::default(),
     };
+    let is_everything = args.package.is_empty() && args.filters.is_empty();
+    let background = Background::start(is_everything, args.lint);
     let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let jobs = args.jobs.map(NonZeroUsize::get);
     let all = (0..args.repeat.map_or(1, NonZeroUsize::get)).flat_map(|_| &tests);
@@ -91,11 +97,9 @@ pub(crate) fn run(args: &TestArgs) -> Result<()> {
         }
         runner.report.failed(test);
     }
-    let doctests = match args.package.is_empty() && args.filters.is_empty() {
-        true => sh::run_cargo(&["test", "--quiet", "--workspace", "--doc"], &[]),
-        false => Ok(()),
-    };
-    runner.report.summarize(started.elapsed()).and(doctests)
+    let background = background.finish();
+    let tests = runner.report.summarize(started.elapsed());
+    background.and(tests)
 }
 
 /// How many tests run at once.

@@ -1,10 +1,10 @@
 //! Running other programs: shown before they run, from the repository's root.
 
-use std::env;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Instant;
+use std::{env, fmt};
 
 use anyhow::{Context as _, Result, bail};
 
@@ -44,6 +44,25 @@ pub(crate) fn have(program: &str, args: &[&str]) -> bool {
         .stderr(Stdio::null())
         .status()
         .is_ok_and(|status| status.success())
+}
+
+/// A fixed cargo command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cargo {
+    pub(crate) args: &'static [&'static str],
+    pub(crate) env: &'static [(&'static str, &'static str)],
+}
+
+impl Cargo {
+    pub(crate) fn run(self) -> Result<()> {
+        run_cargo(self.args, self.env)
+    }
+}
+
+impl fmt::Display for Cargo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&shown("cargo", self.args, self.env))
+    }
 }
 
 /// Runs cargo with these arguments and environment, after printing the command.

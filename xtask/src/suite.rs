@@ -110,21 +110,21 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
 }
 
 /// Builds the API documentation with every warning an error.
-pub(crate) fn api_docs() -> Result<()> {
-    let words = [
+pub(crate) const API_DOCS: sh::Cargo = sh::Cargo {
+    args: &[
         "doc",
         "--quiet",
         "--workspace",
         "--no-deps",
         "--document-private-items",
-    ];
-    sh::run_cargo(&words, &[("RUSTDOCFLAGS", "-D warnings")])
-}
+    ],
+    env: &[("RUSTDOCFLAGS", "-D warnings")],
+};
 
 /// Regenerates `docs/reference/`, and builds the API documentation.
 pub(crate) fn docs(check: bool) -> Result<()> {
     reference::run(check)?;
-    api_docs()
+    API_DOCS.run()
 }
 
 /// Which demonstration.

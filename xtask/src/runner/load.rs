@@ -46,6 +46,7 @@ impl Load {
 #[derive(Clone, Copy, Debug)]
 struct Ticks {
     total: f64,
+    /// Includes the time of low-priority processes, which give way to a test.
     idle: f64,
     cpus: usize,
 }
@@ -58,7 +59,7 @@ impl Ticks {
         let ticks: Vec<f64> = fields.map(|it| it.parse().ok()).collect::<Option<_>>()?;
         Some(Self {
             total: ticks.iter().sum(),
-            idle: ticks.get(3)? + ticks.get(4)?,
+            idle: ticks.get(1)? + ticks.get(3)? + ticks.get(4)?,
             cpus: lines.count(),
         })
     }
@@ -74,10 +75,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_for_the_disk_counts_as_idle() {
+    fn waiting_for_the_disk_and_low_priority_work_count_as_idle() {
         let ticks = |all| Ticks::parse(&format!("cpu  {all}\ncpu0 0\ncpu1 0\nintr 5\n")).unwrap();
         let before = ticks("100 0 50 900 10 0 0 0 7 0");
-        let after = ticks("103 0 52 910 15 0 0 0 9 0");
+        let after = ticks("103 4 52 906 15 0 0 0 9 0");
         assert_eq!(after.busy_cores_since(before), 0.5);
         assert!(Ticks::parse("").is_none());
     }
