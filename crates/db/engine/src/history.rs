@@ -5,7 +5,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use kv_core::{Effects, EventFilter, HistoryGone, Piece, StoredBytes};
+use kv_core::{Effects, EventFilter, HistoryGone, Piece, StoredBytes, UnresolvedPiece};
 use parking_lot::{Mutex, RwLock};
 use stdx::{ByteSize, LogIndex};
 
@@ -127,8 +127,20 @@ impl History {
     ///
     /// When some of the revisions are no longer retained, or cannot be read back.
     pub fn since(&self, from: LogIndex, bytes_max: usize) -> Result<Piece, HistoryGone> {
-        let piece = self.revisions.lock().unresolved_since(from, bytes_max)?;
-        piece.resolve()
+        self.unresolved_since(from, bytes_max)?.resolve()
+    }
+
+    /// The part of [`Self::since`] that does no I/O.
+    ///
+    /// # Errors
+    ///
+    /// When some of the revisions are no longer retained.
+    pub fn unresolved_since(
+        &self,
+        from: LogIndex,
+        bytes_max: usize,
+    ) -> Result<UnresolvedPiece, HistoryGone> {
+        self.revisions.lock().unresolved_since(from, bytes_max)
     }
 }
 

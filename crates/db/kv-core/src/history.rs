@@ -59,6 +59,12 @@ struct ChainUse {
 }
 
 impl UnresolvedPiece {
+    /// Whether [`Self::resolve`] loads [`StoredBytes`], and so may wait for a disk.
+    #[must_use]
+    pub const fn is_stored(&self) -> bool {
+        !self.blocks.is_empty()
+    }
+
     /// Decompresses it and builds the missing values.
     ///
     /// # Errors

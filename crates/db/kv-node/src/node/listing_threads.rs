@@ -1,4 +1,4 @@
-//! Limits on the blocking threads that listings and `KEYS` occupy.
+//! Limits on the blocking threads that listings, `KEYS` and lagging watches occupy.
 
 use std::sync::Arc;
 
@@ -11,13 +11,17 @@ const PREPARATIONS_MAX: usize = 8;
 /// may hold gigabytes. Others wait.
 const BULK_READS_MAX: usize = 4;
 
-/// A replica's share of the blocking threads. A bulk read waits for the other two kinds of work,
+/// Watches of one replica that read the history file at the same time.
+const HISTORY_READS_MAX: usize = 2;
+
+/// A replica's share of the blocking threads. A bulk read waits for preparations and matches,
 /// so they cannot share permits.
 #[derive(Debug)]
 pub(crate) struct ListingThreads {
     pub(crate) preparations: Arc<Semaphore>,
     pub(crate) matches: Arc<Semaphore>,
     pub(crate) bulk_reads: Arc<Semaphore>,
+    pub(crate) history_reads: Arc<Semaphore>,
 }
 
 impl Default for ListingThreads {
@@ -26,6 +30,7 @@ impl Default for ListingThreads {
             preparations: Arc::new(Semaphore::new(PREPARATIONS_MAX)),
             matches: Arc::new(Semaphore::new(BULK_READS_MAX)),
             bulk_reads: Arc::new(Semaphore::new(BULK_READS_MAX)),
+            history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
         }
     }
 }

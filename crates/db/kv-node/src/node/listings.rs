@@ -79,7 +79,8 @@ impl ReplicaHandle {
     }
 }
 
-async fn run_blocking<T: Send + 'static>(
+/// Runs `work` on a blocking thread, once `threads` has a permit.
+pub(super) async fn run_blocking<T: Send + 'static>(
     threads: &Arc<Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {

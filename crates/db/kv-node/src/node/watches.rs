@@ -5,13 +5,16 @@
 
 use core::sync::atomic::Ordering;
 use core::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::{Change, HistoryGone, Piece, Revision};
+use kv_core::{Change, HistoryGone, Piece, Revision, UnresolvedPiece};
 use stdx::LogIndex;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::node::handle::ReplicaHandle;
+use crate::node::listings::run_blocking;
 use crate::node::push::{Push, PushLimits, PushQueue};
 use crate::node::waiters::{CHUNK_BYTES, Registration};
 
@@ -89,7 +92,7 @@ impl Watch {
                 }
                 found
             } else {
-                self.catch_up()?
+                self.catch_up().await?
             };
             if let Some(piece) = found {
                 self.next = self.next.max(piece.through.next());
@@ -99,10 +102,10 @@ impl Watch {
     }
 
     /// Reads the history, and registers at its end.
-    fn catch_up(&mut self) -> Result<Option<Piece>, WatchError> {
+    async fn catch_up(&mut self) -> Result<Option<Piece>, WatchError> {
         let replica = &self.handle.replica;
         let history = replica.engine.history();
-        let mut piece = history.since(self.next, CHUNK_BYTES)?;
+        let mut piece = self.handle.read_history(self.next, CHUNK_BYTES).await?;
         if piece.revisions.is_empty() {
             self.next = self.next.max(piece.through.next());
             let (from, queue) = ((&self.prefix, self.next), PushQueue::new(PushLimits::CALL));
@@ -151,6 +154,19 @@ impl Drop for Watch {
     }
 }
 
+impl ReplicaHandle {
+    /// [`engine::History::since`] without blocking the runtime.
+    pub(crate) async fn read_history(
+        &self,
+        from: LogIndex,
+        bytes_max: usize,
+    ) -> Result<Piece, HistoryGone> {
+        let history = self.replica.engine.history();
+        let piece = history.unresolved_since(from, bytes_max)?;
+        resolve(piece, &self.replica.listing_threads.history_reads).await
+    }
+}
+
 /// Whether a change affects a key that starts with `prefix`.
 #[must_use]
 pub fn is_watched(change: &Change<'_>, prefix: &[u8]) -> bool {
@@ -166,4 +182,52 @@ fn concerns(revision: &Revision, prefix: &[u8]) -> bool {
 pub(crate) async fn tell_watches(handle: ReplicaHandle) {
     let (waiters, engine) = (&handle.replica.waiters, &handle.replica.engine);
     waiters.deliver_changes(engine.history()).await;
+}
+
+/// Resolves a piece, on a blocking thread if it may be in the history file.
+async fn resolve(piece: UnresolvedPiece, threads: &Arc<Semaphore>) -> Result<Piece, HistoryGone> {
+    if !piece.is_stored() {
+        return piece.resolve();
+    }
+    run_blocking(threads, || piece.resolve()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread::{self, ThreadId};
+
+    use kv_core::{History, StoredBytes};
+    use stdx::ByteSize;
+
+    use super::*;
+
+    /// Bytes that must not be loaded on one thread.
+    #[derive(Debug)]
+    struct Slow(Vec<u8>, ThreadId);
+
+    impl StoredBytes for Slow {
+        fn load(&self) -> Option<Vec<u8>> {
+            assert_ne!(thread::current().id(), self.1);
+            Some(self.0.clone())
+        }
+    }
+
+    #[tokio::test]
+    async fn only_stored_revisions_are_read_on_another_thread() {
+        let mut history = History::new(ByteSize::mib(1), LogIndex::ZERO);
+        let [old, new] = [1, 2].map(LogIndex::new);
+        for index in [old, new] {
+            history.note(index, vec![7; 100_000].into(), (false, false));
+        }
+        let expected = [old, new].map(|from| history.since(from, usize::MAX));
+        let block = history.plain_block(new).unwrap();
+        let runtime = thread::current().id();
+        history.replace(block.compress(|bytes| Box::new(Slow(bytes.to_vec(), runtime))));
+
+        let piece = |from| history.unresolved_since(from, usize::MAX).unwrap();
+        let threads = Arc::new(Semaphore::new(1));
+        assert_eq!(resolve(piece(old), &threads).await, expected[0]);
+        threads.close();
+        assert_eq!(resolve(piece(new), &threads).await, expected[1]);
+    }
 }

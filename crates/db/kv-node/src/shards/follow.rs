@@ -386,7 +386,7 @@ pub(crate) async fn leaves_here(
     handle.read_barrier().await?;
     let left = Change::Left { shift };
     loop {
-        let batch = handle.replica.engine.history().since(from, BATCH_BYTES);
+        let batch = handle.read_history(from, BATCH_BYTES).await;
         let batch = batch.map_err(WatchError::from)?;
         let mut revisions = batch.revisions.iter();
         if revisions.any(|revision| Change::all(&revision.changes).any(|change| change == left)) {
