@@ -59,6 +59,11 @@ const READ_BYTES: usize = 64 << 10;
 /// Room that is worth a read.
 const READ_BYTES_MIN: usize = 4 << 10;
 
+/// A smaller Raft message is copied out of the read buffer. The log cache counts only an entry's
+/// own bytes, so as a slice it would keep the messages of other groups alive unaccounted: 125 MB
+/// after a thousand groups were added.
+const SHARED_MESSAGE_BYTES_MIN: usize = RAFT_ITEM_BYTES_TARGET / 2;
+
 /// What an item is.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
@@ -192,12 +197,15 @@ impl FrameBuilder {
     }
 }
 
-/// Takes the messages out of an item's body; their payloads stay slices of it.
+/// Takes the messages out of an item's body. Only the payloads of large ones stay slices of it.
 pub(crate) fn decode_raft(mut body: Bytes) -> Result<Vec<(GroupId, Message)>, FrameError> {
     let mut messages = Vec::new();
     while body.has_remaining() {
         let group = take_u64(&mut body)?;
         let mut message = take_chunk(&mut body)?;
+        if message.len() < SHARED_MESSAGE_BYTES_MIN {
+            message = Bytes::copy_from_slice(&message);
+        }
         let message = raft::wire::decode(&mut message).map_err(|_| malformed("a Raft message"))?;
         messages.push((GroupId::new(group), message));
     }
@@ -273,8 +281,7 @@ impl<R: AsyncRead + Unpin> ItemReader<R> {
 
     /// Makes room to read, and for all that is `missing`, so that a large item is read into one piece.
     ///
-    /// What is left of the memory is used up first: a payload keeps all alive that was read with it, and a node has
-    /// many small ones in memory.
+    /// What is left of the memory is used up first: an item keeps all alive that was read with it.
     fn make_room(&mut self, missing: usize) {
         if self.buffer.capacity() - self.buffer.len() < missing.max(READ_BYTES_MIN) {
             self.buffer.reserve(missing.max(READ_BYTES));
@@ -485,6 +492,8 @@ pub(crate) fn decode_outcome(mut body: Bytes) -> Result<(u64, Outcome), FrameErr
 #[cfg(test)]
 mod tests {
     use kv_core::Reply;
+    use raft::{AppendEntries, Entry, Payload, Round, Session};
+    use stdx::{LogIndex, Term};
     use tokio::io::AsyncWriteExt as _;
 
     use super::*;
@@ -535,6 +544,39 @@ mod tests {
         let pieces = kept.len() - kept.windows(2).filter(follow).count();
         let bytes = kept.len() * (HEADER_BYTES + 100);
         assert!(pieces <= 2 * bytes.div_ceil(READ_BYTES), "{pieces} pieces");
+    }
+
+    #[test]
+    fn only_a_large_message_keeps_the_read_buffer_alive() {
+        for (len, is_shared) in [
+            (1, false),
+            (200_000, false),
+            (SHARED_MESSAGE_BYTES_MIN, true),
+        ] {
+            let (group, term) = (GroupId::new(1), Term::new(1));
+            let entry = Entry {
+                index: LogIndex::new(1),
+                term,
+                payload: Payload::Data(vec![7; len].into()),
+            };
+            let message = Message::AppendEntries(AppendEntries {
+                term,
+                session: Session(1),
+                prev_index: LogIndex::ZERO,
+                prev_term: Term::new(0),
+                commit: LogIndex::ZERO,
+                round: Round(1),
+                revoked: 0,
+                lease: raft::LeaseGrant::default(),
+                entries: vec![entry].into(),
+            });
+            let mut builder = FrameBuilder::default();
+            assert_eq!(builder.push(group, &message), None);
+            let buffer = Bytes::copy_from_slice(&builder.finish().unwrap());
+            let decoded = decode_raft(buffer.slice(HEADER_BYTES..)).unwrap();
+            assert_eq!(decoded, [(group, message)]);
+            assert_eq!(!buffer.is_unique(), is_shared, "{len} bytes");
+        }
     }
 
     #[tokio::test]
