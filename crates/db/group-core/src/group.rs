@@ -13,7 +13,6 @@ mod zones;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::BytesMut;
 use raft::{Event, LeaseClock, LeasePolicy, NodeHeartbeats, Proposals, Raft, RoleKind};
 use stdx::{GroupId, Instant, LogIndex, NodeId};
 
@@ -65,7 +64,8 @@ pub struct Group<H: Host> {
     /// Applied indexes with the bytes applied until then, every [`Config::mark_bytes`]: the
     /// possible compaction points.
     marks: VecDeque<(LogIndex, u64)>,
-    payload: BytesMut,
+    /// When the log cache was last aged, and the applied bytes then.
+    cache_aged: (Instant, u64),
     saturation: Option<Saturation>,
     disk_watch: DiskWatch,
     zone_transfer: ZoneTransfer,
@@ -98,7 +98,7 @@ impl<H: Host> Group<H> {
             tick_not_before: Instant::EPOCH,
             applied_bytes: 0,
             marks: VecDeque::from([(applied, 0)]),
-            payload: BytesMut::new(),
+            cache_aged: (Instant::EPOCH, 0),
             saturation: None,
             disk_watch: DiskWatch::default(),
             zone_transfer: ZoneTransfer::default(),

@@ -16,6 +16,7 @@
 //!     raft.poll_transmit, poll_read_lease_message, poll_fetch, poll_snapshot
 //!     poll_event               on the group, never on the core
 //! }
+//! age_log_cache                optional: frees memory after writes
 //! next_look                    when the next iteration is due
 //! ```
 //!

@@ -2,8 +2,10 @@
 //!
 //! A member that lags by more than the size of the data catches up faster from a snapshot.
 
+use core::time::Duration;
+
 use raft::LogBase;
-use stdx::LogIndex;
+use stdx::{Instant, LogIndex};
 
 use super::Group;
 use crate::host::Host;
@@ -11,6 +13,10 @@ use crate::host::Host;
 /// Fully replicated entries get this fraction of the cache: memory that is reused soon causes no
 /// page faults.
 const CACHE_SPARE_PART: usize = 16;
+
+/// Fully replicated entries leave the cache after one to two of these periods. They lie scattered
+/// among what a burst of writes has freed, so 4 MiB of them keep up to 25 MB resident.
+const CACHE_SPARE_PERIOD: Duration = Duration::from_secs(1);
 
 impl<H: Host> Group<H> {
     /// Compacts the log once the state machine is durable through an index. Returns the log's new
@@ -27,6 +33,18 @@ impl<H: Host> Group<H> {
             false => self.raft.config().log_cache_bytes / groups,
         };
         self.raft.shrink_cache(share, share / CACHE_SPARE_PART);
+    }
+
+    /// Drops the cached entries that were applied over a second ago and that no member is known to
+    /// need. Cheap; call it after every iteration.
+    pub fn age_log_cache(&mut self, now: Instant) {
+        let (aged, bytes_then) = self.cache_aged;
+        if now < aged.after(CACHE_SPARE_PERIOD) {
+            return;
+        }
+        self.cache_aged = (now, self.applied_bytes);
+        let recent = usize::try_from(self.applied_bytes - bytes_then).unwrap_or(usize::MAX);
+        self.raft.shrink_cache(usize::MAX, recent);
     }
 
     /// Records a compaction point, if the last one is far enough behind.

@@ -1,5 +1,6 @@
 //! Turns submissions into entries: queueing, batching and rejection.
 
+use bytes::BytesMut;
 use kv_core::{Batch, begin_payload};
 use raft::{LeasePolicy, ProposeError};
 use stdx::Instant;
@@ -189,18 +190,19 @@ impl<H: Host> Group<H> {
         }
     }
 
-    pub(super) fn begin_payload(&mut self, bytes: usize) {
-        self.payload
-            .reserve(bytes + kv_core::batch::PAYLOAD_HEADER_BYTES);
-        begin_payload(&mut self.payload, self.host.now_ms());
+    /// Each payload has its own allocation, so the log cache's count is what it keeps alive.
+    pub(super) fn begin_payload(&self, bytes: usize) -> BytesMut {
+        let mut payload = BytesMut::with_capacity(bytes + kv_core::batch::PAYLOAD_HEADER_BYTES);
+        begin_payload(&mut payload, self.host.now_ms());
+        payload
     }
 
     fn propose_entry(&mut self, now: Instant, waiting: &mut Vec<(H::Writer, Batch)>, bytes: usize) {
-        self.begin_payload(bytes);
+        let mut payload = self.begin_payload(bytes);
         for (_, batch) in waiting.iter() {
-            self.payload.extend_from_slice(batch.bytes());
+            payload.extend_from_slice(batch.bytes());
         }
-        let payload = self.payload.split().freeze();
+        let payload = payload.freeze();
         self.host.notice(Notice::Packed(&payload));
         match self.raft.propose(now, payload) {
             Ok(proposed) => {

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use bytes::BytesMut;
 use kv_core::batch::begin_payload_with_calendar;
 use kv_core::timekeeper::REPORT_PERIOD;
 use stdx::Instant;
@@ -23,8 +24,7 @@ impl<H: Host> Group<H> {
         if self.expiry.is_none_or(|expiry| expiry > now_ms) {
             return;
         }
-        self.begin_payload(0);
-        let payload = self.payload.split().freeze();
+        let payload = self.begin_payload(0).freeze();
         self.tick_not_before = now.after(TICK_PAUSE);
         // A refusal is fine: expiry waits for the next proposal or check.
         self.tick = self
@@ -76,10 +76,10 @@ impl<H: Host> Group<H> {
         self.host.notice(Notice::CalendarWrong {
             ahead_ms: change_ms.saturating_neg(),
         });
-        begin_payload_with_calendar(&mut self.payload, self.host.now_ms(), ahead_ms);
-        let payload = self.payload.split().freeze();
+        let mut payload = BytesMut::new();
+        begin_payload_with_calendar(&mut payload, self.host.now_ms(), ahead_ms);
         // If it is refused, the next check tries again.
-        self.raft.propose(now, payload).is_ok() || begins
+        self.raft.propose(now, payload.freeze()).is_ok() || begins
     }
 
     /// The time at which [`Self::keep_time`] is due.

@@ -228,3 +228,21 @@ fn log_is_kept_for_a_follower_that_lags_unless_the_disk_is_full() {
     trio.groups[0].host.is_disk_full = true;
     assert_eq!(cut(&mut trio, missed), Some(missed));
 }
+
+#[test]
+fn an_old_entry_stays_cached_only_while_a_follower_lacks_it() {
+    let mut trio = Trio::new(CONFIG);
+    trio.away = Some(2);
+    trio.submit(0, 1, 1);
+    trio.until(|trio| !trio.groups[0].host.writes.is_empty());
+    let index = trio.groups[0].raft.applied();
+    trio.until(|trio| trio.groups[1].raft.applied() >= index);
+    let start = trio.now;
+    let mut is_cached_after = |at: usize, ms: u32| {
+        trio.groups[at].age_log_cache(start.after(MS * ms));
+        trio.groups[at].raft.cached_entry(index).is_some()
+    };
+    let times = [1_000, 1_999, 2_000];
+    assert_eq!(times.map(|ms| is_cached_after(0, ms)), [true; 3]);
+    assert_eq!(times.map(|ms| is_cached_after(1, ms)), [true, true, false]);
+}

@@ -103,6 +103,7 @@ impl Groups {
         let active = self.awake.len() + self.timers.len();
         while let Some((id, mut group)) = self.awake.pop_first() {
             group.share_log_cache(active);
+            group.age_log_cache(now);
             let (due, enough) = (group.next_look(now), group.enough(now));
             self.timers.extend(due.map(|due| (due, id)));
             self.batching.extend((enough > 1).then_some((id, enough)));
