@@ -395,6 +395,7 @@ impl StateMachine {
             return self.execute_restoring(table, command);
         }
         if (self.shards.is_some() || matches!(command, Command::Shift(_) | Command::Part(_)))
+            && !key.is_some_and(|key| self.admits_put(command, T::slot(key)))
             && let Some(reply) = self.execute_sharded(table, command)?
         {
             return Ok(reply);

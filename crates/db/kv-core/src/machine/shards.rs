@@ -341,6 +341,13 @@ impl StateMachine {
             && shards.is_none_or(|it| it.refusal_in(slot, key).is_none())
     }
 
+    /// Whether a command is a put that [`Self::execute_sharded`] would let pass. The caller knows
+    /// the slot of its key, which saves hashing it again.
+    #[inline]
+    pub(super) fn admits_put(&self, command: &Command<'_>, slot: u16) -> bool {
+        matches!(command, Command::Put(put) if !self.blocks_writes() && self.serves(slot, put.key))
+    }
+
     /// Whether some slots are unavailable until a migration or a restore proceeds.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
