@@ -80,6 +80,13 @@ impl Batch {
         Self::default()
     }
 
+    /// No commands, and room for this many bytes of them.
+    #[must_use]
+    pub fn with_capacity(bytes: usize) -> Self {
+        let bytes = BytesMut::with_capacity(bytes);
+        Self { bytes, count: 0 }
+    }
+
     /// Decodes and checks a batch from another node.
     ///
     /// # Errors

@@ -3,13 +3,15 @@
 //! A batch is cut into *steps* (see [`plan()`]) that run one after the other. A group refuses a
 //! command whose keys are locked or have moved; refused commands are retried before the next step
 //! starts. A step never contains a command that could overtake a refused one on a shared key, so
-//! a retry cannot reorder the batch.
+//! a retry cannot reorder the batch. A batch of single-key commands is one step, and is sent
+//! without a plan (see [`Split`]).
 //!
 //! Every error but [`ReplyError::Undecided`] and [`Coordinator::UNKNOWN`] means that the command
 //! was not executed.
 
 mod plan;
 mod shared;
+mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +21,7 @@ use stdx::GroupId;
 pub use self::plan::safe_to_retry;
 use self::plan::{Route, Step, place, plan};
 pub use self::shared::{route_shared, shareable_groups};
+use self::split::Split;
 use crate::across::{Coordinator, is_moving, run_across};
 use crate::join::join_all;
 
@@ -60,8 +63,27 @@ pub async fn route<R: Router>(
     batch: &Batch,
     order: Order,
 ) -> Result<Vec<Reply>, R::Error> {
+    let backoff = router.patience();
+    let answers = match Split::new(router, batch, order) {
+        Some(split) => match split.run(router).await {
+            Ok(replies) => return Ok(replies),
+            Err(answers) => Some(answers),
+        },
+        None => None,
+    };
+    // Boxed, or every batch would carry the state of two-phase commit, which takes kilobytes.
+    Box::pin(route_in_steps(router, batch, order, answers, backoff)).await
+}
+
+/// Continues [`route`] after the `answers` to a [`Split`], or from the start.
+async fn route_in_steps<R: Router>(
+    router: &R,
+    batch: &Batch,
+    order: Order,
+    answers: Option<Vec<Answer<R::Error>>>,
+    backoff: R::Patience,
+) -> Result<Vec<Reply>, R::Error> {
     let items: Vec<_> = batch.each().map(Item::new).collect();
-    items.iter().for_each(|item| router.observe(&item.command));
     let mut routing = Routing {
         router,
         order,
@@ -70,7 +92,7 @@ pub async fn route<R: Router>(
         failed: BTreeSet::new(),
         is_degraded: false,
     };
-    routing.run().await;
+    routing.run(answers, backoff).await;
     let outcomes = routing.outcomes;
     if let Some(Some(Err(error))) = outcomes.first()
         && outcomes.iter().all(|it| *it == outcomes[0])
@@ -128,6 +150,14 @@ impl<'a> Item<'a> {
     }
 }
 
+/// A group's answer to its commands of a wave.
+struct Answer<E> {
+    group: GroupId,
+    /// The positions of those commands in the batch.
+    members: Vec<usize>,
+    outcome: Result<Vec<Reply>, E>,
+}
+
 struct Routing<'r, 'a, R: Router> {
     router: &'r R,
     order: Order,
@@ -142,12 +172,14 @@ struct Routing<'r, 'a, R: Router> {
 }
 
 impl<R: Router> Routing<'_, '_, R> {
-    async fn run(&mut self) {
+    async fn run(&mut self, mut answers: Option<Vec<Answer<R::Error>>>, mut backoff: R::Patience) {
         let all: Vec<_> = (0..self.items.len()).collect();
         let mut next = 0;
         while next < all.len() && !(self.is_degraded && self.order == Order::Strict) {
-            let mut backoff = self.router.patience();
-            let (count, mut pending) = self.step(&all[next..], 0).await;
+            let (count, mut pending) = match answers.take() {
+                Some(answers) => (all.len(), self.settle(answers)),
+                None => self.step(&all[next..], 0).await,
+            };
             next += count;
             let (mut attempt, mut was_refused) = (0, true);
             while !pending.is_empty() {
@@ -164,6 +196,7 @@ impl<R: Router> Routing<'_, '_, R> {
                 was_refused = !refused.is_empty();
                 pending.splice(..count, refused);
             }
+            backoff = self.router.patience();
         }
     }
 
@@ -255,17 +288,28 @@ impl<R: Router> Routing<'_, '_, R> {
         let asked = batches
             .into_iter()
             .map(|(group, (batch, members))| async move {
-                (group, members, router.ask(group, batch).await)
+                let outcome = router.ask(group, batch).await;
+                Answer {
+                    group,
+                    members,
+                    outcome,
+                }
             });
+        let answers = join_all(asked.collect()).await;
+        self.settle(answers)
+    }
+
+    /// Stores the outcomes of a wave. Returns the commands to retry.
+    fn settle(&mut self, answers: Vec<Answer<R::Error>>) -> Vec<usize> {
         let mut refused = Vec::new();
-        for (group, members, outcome) in join_all(asked.collect()).await {
-            match outcome {
-                Ok(replies) => self.record(&members, replies, &mut refused),
+        for answer in answers {
+            match answer.outcome {
+                Ok(replies) => self.record(&answer.members, replies, &mut refused),
                 Err(error) => {
-                    for nth in members {
+                    for nth in answer.members {
                         self.outcomes[nth] = Some(Err(error.clone()));
                     }
-                    self.failed.insert(group);
+                    self.failed.insert(answer.group);
                     self.is_degraded = true;
                 }
             }

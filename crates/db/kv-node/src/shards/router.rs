@@ -147,7 +147,8 @@ impl ReplicaHandle {
     pub(crate) async fn ask(&self, group: GroupId, mut batch: Batch) -> Outcome {
         match self.ask_near(group, &mut batch).await {
             Some(outcome) => outcome,
-            None => self.ask_members(group, batch).await,
+            // Boxed like `answer` below: their state would be copied with every write's future.
+            None => Box::pin(self.ask_members(group, batch)).await,
         }
     }
 
@@ -155,7 +156,7 @@ impl ReplicaHandle {
     async fn ask_near(&self, group: GroupId, batch: &mut Batch) -> Option<Outcome> {
         let handle = self.near(group)?;
         let outcome = if batch.is_read_only() {
-            handle.answer(batch).await
+            Box::pin(handle.answer(batch)).await
         } else {
             handle.execute_in_place(batch).await
         };

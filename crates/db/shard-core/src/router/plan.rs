@@ -75,6 +75,27 @@ pub(super) fn place(
     }
 }
 
+/// The group of a command that has one key and may join any wave; `None` for other commands.
+#[inline]
+pub(super) fn group_of_single_key(
+    command: &Command<'_>,
+    configuration: &Configuration,
+    router: &impl Router,
+) -> Option<GroupId> {
+    if let Command::Put(put) = command {
+        return Some(configuration.holder(hash_slot(put.key)));
+    }
+    let mut count = 0;
+    command.for_each_key(&mut |_| count += 1);
+    if count != 1 || changes_locks(command) {
+        return None;
+    }
+    match place(command, configuration, router) {
+        Route::Group(group) => Some(group),
+        Route::Barrier(_) | Route::Across | Route::Scatter => None,
+    }
+}
+
 /// Whether a command depends on a lock or changes one.
 fn needs_home(command: &Command<'_>) -> bool {
     match command {

@@ -14,3 +14,4 @@ mod replacement;
 mod router;
 mod shared;
 mod sizing;
+mod split;

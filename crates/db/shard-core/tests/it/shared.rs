@@ -8,12 +8,26 @@ use shard_core::{Configuration, Coordinator, Known, Router, route_shared};
 use stdx::{GroupId, NodeId};
 
 /// In groups 1, 2 and 3.
-const KEYS: [&[u8]; 3] = [b"b", b"c", b"a"];
+pub(crate) const KEYS: [&[u8]; 3] = [b"b", b"c", b"a"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Failure {
+pub(crate) enum Failure {
     NoLeader,
     Unknown,
+}
+
+/// The configuration that [`KEYS`] describes.
+pub(crate) fn three_groups() -> Arc<Known> {
+    let nodes = || vec![NodeId::new(1)];
+    let mut configuration = Configuration::first(nodes());
+    for (group, key) in (1..).map(GroupId::new).zip(KEYS).skip(1) {
+        let joined = configuration.join(group, nodes()).unwrap().stay().unwrap();
+        let slots = [kv_core::hash_slot(key)].into_iter().collect();
+        let assigned = joined.assign(&slots, group).unwrap();
+        let (begun, migration) = assigned.begin_handover(GroupId::new(1), 1).unwrap();
+        configuration = begun.end_handover(migration.id).unwrap();
+    }
+    Arc::new(Known::new(1, configuration))
 }
 
 /// Three groups. The first two grant every lock, and the third fails.
@@ -21,16 +35,7 @@ struct Cluster(Arc<Known>, Failure);
 
 impl Cluster {
     fn new(failure: Failure) -> Self {
-        let nodes = || vec![NodeId::new(1)];
-        let mut configuration = Configuration::first(nodes());
-        for (group, key) in (1..).map(GroupId::new).zip(KEYS).skip(1) {
-            let joined = configuration.join(group, nodes()).unwrap().stay().unwrap();
-            let slots = [kv_core::hash_slot(key)].into_iter().collect();
-            let assigned = joined.assign(&slots, group).unwrap();
-            let (begun, migration) = assigned.begin_handover(GroupId::new(1), 1).unwrap();
-            configuration = begun.end_handover(migration.id).unwrap();
-        }
-        Self(Arc::new(Known::new(1, configuration)), failure)
+        Self(three_groups(), failure)
     }
 
     fn run(&self, clients: [&[&[u8]]; 2]) -> Result<Option<Vec<Vec<Reply>>>, Failure> {

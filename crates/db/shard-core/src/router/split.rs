@@ -1,0 +1,123 @@
+//! The first attempt at a batch of single-key commands, which needs no plan.
+//!
+//! Such a batch is one wave. Its encoded commands are dealt to their groups as they are, and the
+//! replies are interleaved. The router keeps state for each command only once a group has refused
+//! one or failed.
+
+use kv_core::{Batch, Reply};
+use stdx::GroupId;
+
+use super::plan::group_of_single_key;
+use super::{Answer, Item, Order, Router};
+use crate::across::is_moving;
+use crate::join::join_all;
+
+/// A batch whose commands each have one key.
+pub(super) struct Split<'a> {
+    /// The group and the encoding of each command.
+    commands: Vec<(GroupId, &'a [u8])>,
+    /// One for each of those groups, in ascending order.
+    shares: Vec<Share>,
+}
+
+/// The size of the batch that a group gets.
+struct Share {
+    group: GroupId,
+    count: usize,
+    bytes: usize,
+}
+
+impl<'a> Split<'a> {
+    /// `None` if the batch needs a plan. The router observes every command in either case.
+    pub(super) fn new(router: &impl Router, batch: &'a Batch, order: Order) -> Option<Self> {
+        let known = router.known().filter(|_| order == Order::PerKey);
+        let mut split = Self {
+            commands: Vec::with_capacity(batch.len()),
+            shares: Vec::new(),
+        };
+        let mut configuration = known.as_ref().map(|known| known.at(0));
+        for Item { command, encoded } in batch.each().map(Item::new) {
+            router.observe(&command);
+            let group = configuration.and_then(|it| group_of_single_key(&command, it, router));
+            match group.zip(encoded) {
+                Some((group, encoded)) => split.push(group, encoded),
+                None => configuration = None,
+            }
+        }
+        configuration.map(|_| split)
+    }
+
+    /// Sends each group its commands, concurrently. Returns the replies in the batch's order.
+    ///
+    /// # Errors
+    ///
+    /// The answer of each group, if any has refused a command or failed.
+    pub(super) async fn run<R: Router>(
+        self,
+        router: &R,
+    ) -> Result<Vec<Reply>, Vec<Answer<R::Error>>> {
+        let asked = self.shares.iter().zip(self.batches());
+        let asked = asked.map(|(share, batch)| router.ask(share.group, batch));
+        let outcomes = join_all(asked.collect()).await;
+        let is_done = self.shares.iter().zip(&outcomes).all(|(share, outcome)| {
+            (outcome.as_ref()).is_ok_and(|it| it.len() == share.count && !it.iter().any(is_moving))
+        });
+        if is_done {
+            Ok(self.interleave(outcomes.into_iter().flatten()))
+        } else {
+            Err(self.answers(outcomes))
+        }
+    }
+
+    fn push(&mut self, group: GroupId, encoded: &'a [u8]) {
+        let at = self.position(group);
+        if self.shares.get(at).is_none_or(|it| it.group != group) {
+            let (count, bytes) = (0, 0);
+            let share = Share {
+                group,
+                count,
+                bytes,
+            };
+            self.shares.insert(at, share);
+        }
+        self.shares[at].count += 1;
+        self.shares[at].bytes += encoded.len();
+        self.commands.push((group, encoded));
+    }
+
+    fn position(&self, group: GroupId) -> usize {
+        self.shares.partition_point(|share| share.group < group)
+    }
+
+    fn batches(&self) -> Vec<Batch> {
+        let batches = self.shares.iter().map(|it| Batch::with_capacity(it.bytes));
+        let mut batches: Vec<_> = batches.collect();
+        for (group, encoded) in &self.commands {
+            batches[self.position(*group)].push_encoded(encoded);
+        }
+        batches
+    }
+
+    fn interleave(&self, of_shares: impl Iterator<Item = Vec<Reply>>) -> Vec<Reply> {
+        let mut of_shares: Vec<_> = of_shares.map(Vec::into_iter).collect();
+        let replies = self.commands.iter().map(|(group, _)| {
+            let reply = of_shares[self.position(*group)].next();
+            reply.expect("each group sent one reply per command")
+        });
+        replies.collect()
+    }
+
+    fn answers<E>(&self, outcomes: Vec<Result<Vec<Reply>, E>>) -> Vec<Answer<E>> {
+        let answers = self.shares.iter().zip(outcomes);
+        let answers = answers.map(|(share, outcome)| Answer {
+            group: share.group,
+            members: Vec::with_capacity(share.count),
+            outcome,
+        });
+        let mut answers: Vec<_> = answers.collect();
+        for (nth, (group, _)) in self.commands.iter().enumerate() {
+            answers[self.position(*group)].members.push(nth);
+        }
+        answers
+    }
+}
