@@ -2,6 +2,7 @@
 //!
 //! See `docs/internals/node.md` for the threads, the loop and what is durable when.
 
+mod blocking_permits;
 mod bounded_clock;
 mod budget;
 mod checkpointer;
@@ -19,7 +20,6 @@ pub(crate) mod inheritance;
 mod join;
 mod leaving;
 mod left;
-mod listing_threads;
 mod listings;
 pub mod locks;
 mod log_keep;

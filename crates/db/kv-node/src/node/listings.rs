@@ -39,7 +39,7 @@ impl ReplicaHandle {
             }
             Ok(Some(preparation))
         };
-        run_blocking(&self.replica.listing_threads.preparations, work).await
+        run_blocking(&self.replica.blocking_permits.preparations, work).await
     }
 
     /// As [`Self::run_preparation`] for listings in a log entry, which would otherwise scan while it is
@@ -56,7 +56,7 @@ impl ReplicaHandle {
         if replies.is_finished() {
             return replies.finish();
         }
-        run_blocking(&self.replica.listing_threads.matches, || replies.finish()).await
+        run_blocking(&self.replica.blocking_permits.matches, || replies.finish()).await
     }
 
     /// See [`crate::api::Database::run_bulk_read`].
@@ -73,7 +73,7 @@ impl ReplicaHandle {
                 output = read => Some(output),
             }
         };
-        let threads = &self.replica.listing_threads.bulk_reads;
+        let threads = &self.replica.blocking_permits.bulk_reads;
         let output = run_blocking(threads, move || runtime.block_on(read)).await;
         output.expect("only dropping this future cancels the read")
     }

@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use stdx::GroupId;
 use tokio::sync::watch;
 
-use crate::node::listing_threads::ListingThreads;
+use crate::node::blocking_permits::BlockingPermits;
 use crate::node::publish::Published;
 use crate::node::shared::Shared;
 use crate::node::staleness::Staleness;
@@ -25,7 +25,7 @@ pub(crate) struct Replica {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) time: Timekeeping,
     pub(crate) waiters: Arc<Waiters>,
-    pub(crate) listing_threads: ListingThreads,
+    pub(crate) blocking_permits: BlockingPermits,
     /// Bytes of all entries applied since the start.
     pub(crate) applied_bytes: AtomicU64,
     /// The group has moved to other nodes: this replica must get no requests.
@@ -60,7 +60,7 @@ impl Replica {
             time: Timekeeping::new(node.identity.node, applied, clock_error),
             engine,
             waiters,
-            listing_threads: ListingThreads::default(),
+            blocking_permits: BlockingPermits::default(),
             applied_bytes: AtomicU64::new(0),
             is_retired: AtomicBool::new(false),
             used: watch::Sender::new(()),

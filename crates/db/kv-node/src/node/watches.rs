@@ -163,7 +163,7 @@ impl ReplicaHandle {
     ) -> Result<Piece, HistoryGone> {
         let history = self.replica.engine.history();
         let piece = history.unresolved_since(from, bytes_max)?;
-        resolve(piece, &self.replica.listing_threads.history_reads).await
+        resolve(piece, &self.replica.blocking_permits.history_reads).await
     }
 }
 

@@ -17,14 +17,14 @@ const HISTORY_READS_MAX: usize = 2;
 /// A replica's share of the blocking threads. A bulk read waits for preparations and matches,
 /// so they cannot share permits.
 #[derive(Debug)]
-pub(crate) struct ListingThreads {
+pub(crate) struct BlockingPermits {
     pub(crate) preparations: Arc<Semaphore>,
     pub(crate) matches: Arc<Semaphore>,
     pub(crate) bulk_reads: Arc<Semaphore>,
     pub(crate) history_reads: Arc<Semaphore>,
 }
 
-impl Default for ListingThreads {
+impl Default for BlockingPermits {
     fn default() -> Self {
         Self {
             preparations: Arc::new(Semaphore::new(PREPARATIONS_MAX)),
