@@ -194,16 +194,22 @@ impl Raft {
             reading: true,
             since: self.now,
         };
-        let read = pulled.next_chunk(&self.config);
-        match self.pulled.iter_mut().find(|known| known.by == from) {
-            Some(known) if known.reading => return,
-            Some(known) => {
-                pulled.base = known.base.take();
-                *known = pulled;
+        if let Some(at) = self.pulled.iter().position(|known| known.by == from) {
+            if self.pulled[at].reading {
+                return;
             }
-            None => self.pulled.push(pulled),
+            let known = self.pulled.remove(at);
+            // A repeated or delayed request must not take another snapshot: the follower would start
+            // over with it, and two requests in flight would restart each other forever.
+            let is_usable = (known.base.as_ref()).is_some_and(|it| it.index >= question.floor);
+            if is_usable && known.snapshot != question.snapshot {
+                (pulled.snapshot, pulled.offset) = (known.snapshot, 0);
+            }
+            pulled.base = known.base;
         }
+        let read = pulled.next_chunk(&self.config);
         self.snapshot_actions.push_back(read);
+        self.pulled.push(pulled);
     }
 
     /// The driver has read a chunk for a pulling follower.

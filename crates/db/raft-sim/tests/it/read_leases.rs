@@ -212,8 +212,9 @@ fn a_sole_voter_that_restarts_waits_for_the_leases_that_it_forgot() {
 #[test]
 fn drawn_runs_pass() {
     let mut total = Served::default();
-    // The last has too many writes without a reply for a search that has no witness.
-    for seed in (0..24).chain([0x57d]) {
+    // 0x57d has too many writes without a reply for a search that has no witness. In 0xe5a5 the
+    // network duplicates the requests of a follower that pulls a snapshot.
+    for seed in (0..24).chain([0x57d, 0xe5a5]) {
         match run(seed, &Options::draw_everywhere(seed)) {
             Ok(summary) => total.add(summary.served),
             Err(failure) => panic!("{failure}"),

@@ -147,3 +147,45 @@ fn a_source_that_cannot_read_tries_a_new_snapshot_once() {
         assert_eq!(reads(&mut raft), read);
     }
 }
+
+#[test]
+fn a_delayed_request_gets_the_snapshot_that_is_being_pulled_unless_that_is_too_old() {
+    let other = Some(SnapshotId(6));
+    for (asked, offset, floor, expected) in [
+        (None, 0, 3, (Some(SNAPSHOT), 0)),
+        (other, 5, 3, (Some(SNAPSHOT), 0)),
+        (Some(SNAPSHOT), 5, 3, (Some(SNAPSHOT), 5)),
+        (None, 0, 4, (None, 0)),
+    ] {
+        let mut raft = follower();
+        hear(&mut raft, 3, pull(0, 3));
+        assert_eq!(reads(&mut raft), Some(0));
+        let chunk = ChunkRead {
+            to: id(3),
+            snapshot: SNAPSHOT,
+            index: i(3),
+            offset: 0,
+            data: Bytes::from("state"),
+            done: false,
+        };
+        raft.on_snapshot_chunk_read(after_promises(), chunk);
+        hear(&mut raft, 2, append(2, (3, 2), vec![entry(4, 2)], 4));
+        raft.poll_committed().unwrap();
+        raft.on_applied(i(4));
+
+        let request = PullSnapshot {
+            term: t(2),
+            snapshot: asked,
+            offset,
+            floor: i(floor),
+        };
+        hear(&mut raft, 3, request);
+        let Some(SnapshotAction::ReadChunk {
+            snapshot, offset, ..
+        }) = raft.poll_snapshot()
+        else {
+            panic!("nothing is read for {asked:?}");
+        };
+        assert_eq!((snapshot, offset), expected, "{asked:?} {floor}");
+    }
+}
