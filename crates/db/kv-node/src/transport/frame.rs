@@ -60,8 +60,7 @@ const READ_BYTES: usize = 64 << 10;
 const READ_BYTES_MIN: usize = 4 << 10;
 
 /// A smaller Raft message is copied out of the read buffer. The log cache counts only an entry's
-/// own bytes, so as a slice it would keep the messages of other groups alive unaccounted: 125 MB
-/// after a thousand groups were added.
+/// own bytes, so as a slice it would keep the messages of other groups alive unaccounted.
 const SHARED_MESSAGE_BYTES_MIN: usize = RAFT_ITEM_BYTES_TARGET / 2;
 
 /// What an item is.
