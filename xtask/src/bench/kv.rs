@@ -14,6 +14,7 @@ use crate::bench::systems::{Programs, Running, System};
 use crate::bench::{Bench, BenchArgs, summary};
 use crate::sh;
 
+mod budget;
 mod collections;
 mod promises;
 mod resp;
@@ -179,6 +180,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     let mut tables = vec![
         (resp::table(args, &results), &[Rows::Resp][..]),
         (table::puts(args, &results), &[Rows::Puts]),
+        (budget::table(args, &results), &[Rows::Resp, Rows::Puts]),
         (promises::table(args, &results), &promises::ROWS),
         (collections::table(args, &results), &[Rows::Collections]),
     ];

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{self, Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -123,21 +123,34 @@ pub(crate) fn signal(pids: &[u32], name: &str) -> Result<()> {
 
 /// CPU time that these processes have used so far.
 pub(crate) fn cpu_time(pids: &[u32]) -> Duration {
-    let ticks = |pid: &u32| -> u64 {
-        let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        // The name may hold spaces; what follows it does not. utime and stime are the 12th
-        // and 13th fields after it.
-        let fields = text
-            .rsplit_once(')')
-            .map_or("", |(_, rest)| rest)
-            .split_whitespace();
-        fields
-            .skip(11)
-            .take(2)
-            .filter_map(|field| field.parse::<u64>().ok())
-            .sum()
+    user_time(pids) + kernel_time(pids)
+}
+
+/// The part of [`cpu_time`] in user mode.
+pub(crate) fn user_time(pids: &[u32]) -> Duration {
+    stat_time(pids, 14)
+}
+
+/// The part of [`cpu_time`] in kernel mode.
+pub(crate) fn kernel_time(pids: &[u32]) -> Duration {
+    stat_time(pids, 15)
+}
+
+/// CPU time of the programs that this process has run to their end.
+pub(crate) fn finished_children_time() -> Duration {
+    let own = [process::id()];
+    stat_time(&own, 16) + stat_time(&own, 17)
+}
+
+/// The sum of a field of `/proc/PID/stat`, by its number in `man 5 proc_pid_stat`.
+fn stat_time(pids: &[u32], field: usize) -> Duration {
+    let ticks = |pid: &u32| -> Option<u64> {
+        let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        // The name, which is field 2, may contain spaces.
+        let mut fields = text.rsplit_once(')')?.1.split_whitespace();
+        fields.nth(field - 3)?.parse().ok()
     };
-    Duration::from_millis(pids.iter().map(ticks).sum::<u64>() * (1000 / TICKS_PER_SECOND))
+    Duration::from_millis(pids.iter().filter_map(ticks).sum::<u64>() * (1000 / TICKS_PER_SECOND))
 }
 
 /// The percentage of a core that these processes use during the next `duration`.

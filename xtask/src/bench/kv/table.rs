@@ -8,6 +8,9 @@ use crate::bench::report::{Row, Table, median};
 use crate::bench::rows::Rows;
 use crate::bench::systems::System::{self, Etcd3, Kontiki3};
 
+/// The least ratio of puts on `Pipeline` streams to etcd's unary puts.
+pub(super) const PIPELINE_AIM: f64 = 10.0;
+
 /// One figure of ours beside one of another system.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pair {
@@ -95,11 +98,15 @@ pub(super) fn puts(args: &BenchArgs, results: &Results) -> Table {
     };
     let cases = [
         ("unary calls", GrpcPut, None),
-        ("a `Pipeline` stream per client", GrpcPipeline, Some(10.0)),
+        (
+            "a `Pipeline` stream per client",
+            GrpcPipeline,
+            Some(PIPELINE_AIM),
+        ),
         (
             "a `Pipeline` stream per connection",
             GrpcSharedPipeline,
-            Some(10.0),
+            Some(PIPELINE_AIM),
         ),
         ("`Batch` of 100", GrpcBatch, None),
     ];
