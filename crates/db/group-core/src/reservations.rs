@@ -1,5 +1,5 @@
-//! Key reservations: the leader delays writes to some keys, so that an optimistic transaction that
-//! lost a conflict cannot lose again.
+//! Key reservations: the leader delays writes to some keys, so that a transaction that lost a
+//! conflict, or the race for a lock, cannot lose again.
 //!
 //! Reservations only order proposals. They are not replicated, and correctness never depends on
 //! them: the transaction still compares versions. Waiting batches proceed in arrival order, so
@@ -19,6 +19,10 @@ use stdx::Instant;
 /// The longest reservation: well below the time after which the delayed clients give up.
 const RESERVATION_MAX: Duration = Duration::from_secs(2);
 
+/// A reservation that has waited this long is proposed without reserving anything. Its sender is
+/// about to give up, and a queue of abandoned reservations would block their keys one after another.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+
 type Key = Box<[u8]>;
 
 /// The reservations of one group's leader, and the batches that wait for them.
@@ -37,6 +41,8 @@ pub struct Reservations<W> {
 struct Needs {
     keys: Vec<Key>,
     reserves_for: Option<Duration>,
+    /// When it joined the queue.
+    since: Option<Instant>,
     releases: Vec<Key>,
     prepares: bool,
     /// Its sender holds reservations, so it is neither delayed nor refused.
@@ -134,6 +140,7 @@ impl<W> Reservations<W> {
         if needs.prepares {
             return Err((writer, batch));
         }
+        needs.since = Some(now);
         self.waiting_bytes += batch.bytes().len();
         self.waiting.push_back((writer, batch, needs));
         if is_reservation {
@@ -164,7 +171,11 @@ impl<W> Reservations<W> {
     fn advance(&mut self, now: Instant, ready: &mut dyn FnMut(W, Batch)) {
         // The keys of batches that keep waiting. A later reservation must not overtake them.
         let mut wanted = BTreeSet::<Key>::new();
-        for (writer, batch, needs) in core::mem::take(&mut self.waiting) {
+        for (writer, batch, mut needs) in core::mem::take(&mut self.waiting) {
+            let is_late = needs.since.is_some_and(|it| now.since(it) >= WAIT_MAX);
+            if is_late && needs.reserves_for.is_some() {
+                needs = Needs::default();
+            }
             let overtakes =
                 needs.reserves_for.is_some() && needs.keys.iter().any(|key| wanted.contains(key));
             if overtakes || self.is_any_reserved(&needs.keys) {
@@ -265,5 +276,19 @@ mod tests {
         assert_eq!(all.due(), Some(due));
         all.expire(due, &mut |it, _| ready.push(it));
         assert_eq!((ready, all.due()), (vec!["put a"], None));
+    }
+
+    #[test]
+    fn a_queue_of_abandoned_reservations_delays_a_write_for_a_bounded_time() {
+        let (all, mut ready) = (&mut Reservations::default(), Vec::new());
+        for _ in 0..100 {
+            submit(all, "reserve a");
+        }
+        submit(all, "put a");
+        while let Some(due) = all.due() {
+            assert!(due <= Instant::EPOCH.after(WAIT_MAX + RESERVATION_MAX));
+            all.expire(due, &mut |it, _| ready.push(it));
+        }
+        assert_eq!((ready.len(), ready.last()), (100, Some(&"put a")));
     }
 }

@@ -9,8 +9,9 @@
 //! in one group. That reply is checked and written while the key is locked, so the request runs
 //! once however its keys move between attempts.
 //!
-//! A transaction that meets reserved keys releases its locks and queues for reservations of its
-//! own: see [`reservations`].
+//! Locks have no queue, so a transaction could lose every race for them. One that keeps finding its
+//! keys locked, or meets reserved keys, releases its locks and queues for reservations of its own:
+//! see [`reservations`].
 //!
 //! Read-only commands skip all of this: see [`snapshot`].
 
@@ -59,6 +60,13 @@ const KEPT_MS: u64 = 60_000;
 
 /// The most backoffs for a lock in a transaction that several clients share.
 const SHARED_WAITS_MAX: usize = 4;
+
+/// The backoffs for a lock after which a transaction queues for reservations.
+const UNRESERVED_WAITS_MAX: usize = 4;
+
+/// The most backoffs for a lock while its keys are reserved. Only earlier holders are left then, so
+/// a lock that outlasts these is stuck, and the reservations must not delay other writes for it.
+const RESERVED_WAITS_MAX: usize = 8;
 
 /// The environment of a two-phase commit's coordinator: a node, or a simulated one.
 pub trait Coordinator: Sync {
@@ -295,7 +303,10 @@ async fn commit<C: Coordinator>(
         waits_max: request.is_shared.then_some(SHARED_WAITS_MAX),
         ..Policy::default()
     };
-    // Each kind of restart happens once at most.
+    // Slot locks have a queue, and an optimistic executor reserves its keys itself. Nodes that
+    // support parallel commits all support reservations.
+    let may_queue = is_keyed && !request.is_optimistic() && may_be_parallel;
+    // Each kind of restart happens once at most, before and after the keys are reserved.
     let outcome = loop {
         let Some(placement) = shares::locate(coordinator, transaction, scope.as_ref(), attempt)
         else {
@@ -307,6 +318,10 @@ async fn commit<C: Coordinator>(
             break Ok(UNSUPPORTED);
         };
         policy.has_priority = !reserved.is_empty();
+        policy.lock_waits_max = match policy.has_priority {
+            true => may_queue.then_some(RESERVED_WAITS_MAX),
+            false => (may_queue && attempt == 0).then_some(UNRESERVED_WAITS_MAX),
+        };
         match next.run(policy).await {
             Ok(outcome) => break outcome,
             Err(Restart::InOrder) => policy.is_ordered = true,
@@ -320,6 +335,7 @@ async fn commit<C: Coordinator>(
                 if reserved.is_empty() || reserving.await.is_err() {
                     break Ok(RETRY);
                 }
+                policy.is_ordered = false;
             }
         }
     };

@@ -11,6 +11,7 @@ use kv_core::{
 use stdx::{GroupId, Instant};
 
 use crate::queues::reseeded;
+use crate::reservations::Queue;
 
 /// Replicas of a group.
 pub const REPLICAS: usize = 3;
@@ -157,6 +158,7 @@ pub(crate) struct Group {
     election: Instant,
     /// When it has served the requests queued so far.
     pub(crate) busy_until: Instant,
+    pub(crate) reservations: Queue,
     /// Plants [`crate::QueueBug::FollowerReseeds`].
     pub(crate) reseeds: bool,
 }
@@ -170,6 +172,7 @@ impl Group {
             leads: true,
             election: Instant::EPOCH,
             busy_until: Instant::EPOCH,
+            reservations: Queue::default(),
             reseeds: false,
         }
     }

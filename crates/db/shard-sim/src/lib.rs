@@ -35,6 +35,7 @@ mod multi_puts;
 mod narration;
 mod pipelines;
 mod queues;
+mod reservations;
 mod scale;
 mod settings;
 mod story;
@@ -46,6 +47,7 @@ use core::task::Poll;
 use core::time::Duration;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use kv_core::overlay::CONFLICT;
 use kv_core::{Batch, Reply};
 use stdx::GroupId;
 
@@ -171,6 +173,9 @@ async fn request(
     batch: &Batch,
 ) -> Option<Vec<Reply>> {
     queue(world, group).await;
+    if !reservations::admit(world, server, group, batch).await {
+        return Some(vec![CONFLICT; batch.len()]);
+    }
     lock(world).ask(server, group, batch)
 }
 

@@ -460,6 +460,34 @@ impl Story {
         Ok(outcomes.pop().flatten().flatten())
     }
 
+    /// Has several clients route the same batch again and again, each through its own server.
+    /// Returns the replies of all requests, or `None` if one failed or the time is over.
+    ///
+    /// # Errors
+    ///
+    /// The first violated invariant.
+    pub fn contend(
+        &mut self,
+        batch: &Batch,
+        (clients, requests): (usize, usize),
+        duration: Duration,
+    ) -> Result<Option<Vec<Reply>>, String> {
+        let world = self.shared();
+        let clients = (0..clients).map(|_| {
+            let (router, batch) = (Router::anywhere(&world), batch.clone());
+            async move {
+                let mut replies = Vec::new();
+                for _ in 0..requests {
+                    replies.extend(route(&router, &batch, Order::PerKey).await.ok()?);
+                }
+                Some(replies)
+            }
+        });
+        let outcomes = self.run_concurrently(duration, clients)?.into_iter();
+        let replies: Option<Vec<_>> = outcomes.map(Option::flatten).collect();
+        Ok(replies.map(|it| it.concat()))
+    }
+
     /// A group's leader, if it has one.
     #[must_use]
     pub fn leader(&self, group: GroupId) -> Option<Server> {

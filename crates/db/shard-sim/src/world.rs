@@ -118,6 +118,7 @@ impl World {
         let now = self.now;
         let group = self.group(server.group);
         if (is_over || group.elects(now)) && group.lead(server.replica) {
+            group.reservations.clear();
             self.summary.leaders += 1;
             self.record_leader(server);
         }

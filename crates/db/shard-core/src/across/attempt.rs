@@ -33,7 +33,7 @@ const PARALLEL: u8 = 128;
 
 /// Why nothing ran, and how the next attempt must differ.
 pub(super) enum Restart {
-    /// It met reserved keys, and needs reservations of its own.
+    /// It met reserved or contended keys, and needs reservations of its own.
     WithReservations,
     /// It must take its locks in order.
     InOrder,
@@ -96,12 +96,12 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
             Ok(wanted) => return Ok(self.decide_and_finish(locks, wanted).await),
             Err(abort) => abort,
         };
-        let is_out_of_order = locks.is_out_of_order;
+        let (is_out_of_order, is_contended) = (locks.is_out_of_order, locks.is_contended);
         locks.release().await;
         if is_out_of_order {
             return Err(Restart::InOrder);
         }
-        if abort == Ok(CONFLICT) && !self.request.is_optimistic() {
+        if is_contended || (abort == Ok(CONFLICT) && !self.request.is_optimistic()) {
             return Err(Restart::WithReservations);
         }
         Ok(self.refuse(abort).await)

@@ -29,6 +29,9 @@ pub(super) struct Policy {
     pub(super) stops_at_mismatch: bool,
     /// The most backoffs for one group, if it gives up before the coordinator's deadline.
     pub(super) waits_max: Option<usize>,
+    /// The same for a group that answers that the keys are locked. Reaching it sets
+    /// [`Locks::is_contended`].
+    pub(super) lock_waits_max: Option<usize>,
 }
 
 /// The request that prepares a part.
@@ -61,6 +64,8 @@ pub(super) struct Locks<'a, C> {
     doubtful: BTreeSet<u16>,
     /// Waiting could have deadlocked. The next attempt must be ordered.
     pub(super) is_out_of_order: bool,
+    /// Keys stayed locked for [`Policy::lock_waits_max`] backoffs.
+    pub(super) is_contended: bool,
     /// The reply that an earlier attempt saved for the request of an intent.
     pub(super) earlier: Option<Bytes>,
 }
@@ -74,6 +79,7 @@ impl<'a, C: Coordinator> Locks<'a, C> {
             granted: Vec::new(),
             doubtful: BTreeSet::new(),
             is_out_of_order: false,
+            is_contended: false,
             earlier: None,
         }
     }
@@ -153,7 +159,9 @@ impl<'a, C: Coordinator> Locks<'a, C> {
                 Some(Vote::Granted(holds)) => return Ok(holds),
                 Some(Vote::Refused(abort)) => return Err(abort),
                 Some(Vote::Pending(abort)) => {
-                    let may_wait = self.policy.waits_max.is_none_or(|max| waits < max);
+                    let is_over = |max: Option<usize>| max.is_some_and(|max| waits >= max);
+                    self.is_contended = abort == Ok(RETRY) && is_over(self.policy.lock_waits_max);
+                    let may_wait = !self.is_contended && !is_over(self.policy.waits_max);
                     if !may_wait || !self.coordinator.wait(&mut backoff).await {
                         return Err(abort);
                     }

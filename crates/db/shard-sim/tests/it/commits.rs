@@ -1,5 +1,7 @@
 //! Parallel commits: their latency in commits, and their atomicity under faults.
 
+use std::collections::BTreeSet;
+
 use kv_core::{Batch, Command, Once, Reply, RequestName, Transaction};
 use shard_sim::{Planted, Settings, Story, Summary, run_bank, run_multi_puts};
 
@@ -60,6 +62,37 @@ fn a_cross_shard_command_waits_for_two_commits_whatever_the_number_of_groups() {
             takes(story, &[Command::Clear], 2)
         });
     }
+}
+
+#[test]
+fn transactions_that_contend_for_the_same_keys_take_turns_and_none_times_out() {
+    let keys = keys(10);
+    let increments = keys.iter().map(|key| Command::Increment {
+        key: key.as_bytes(),
+        by: 1,
+    });
+    let mut batch = Batch::new();
+    batch.push(&Command::Transaction(Box::new(Transaction {
+        then: increments.collect(),
+        ..Transaction::default()
+    })));
+    tell(2, Settings::QUIET, |story| {
+        story.join(2..=3)?;
+        story.run(ms(500))?;
+        let replies = story.contend(&batch, (24, 10), ms(60_000))?;
+        let mut counts = BTreeSet::new();
+        for reply in replies.ok_or("a client did not finish")? {
+            match &reply {
+                Reply::Transaction(done) if let Reply::Integer(count) = done.replies[0] => {
+                    let is_atomic = done.replies.iter().all(|it| *it == done.replies[0]);
+                    check(is_atomic, || format!("{reply:?}"))?;
+                    counts.insert(count);
+                }
+                _ => return Err(format!("{reply:?}")),
+            }
+        }
+        check(counts == (1..=240).collect(), || format!("{counts:?}"))
+    });
 }
 
 #[test]
