@@ -74,8 +74,9 @@ impl Needs {
                     part.commands().for_each(|it| self.add(it));
                 }
             }
-            read if read.is_read() => {}
-            write => write.for_each_key(&mut |key| self.keys.push(key.into())),
+            // A prepare locks the keys that it reads, too.
+            read if read.is_read() && !self.prepares => {}
+            other => other.for_each_key(&mut |key| self.keys.push(key.into())),
         }
     }
 }
@@ -115,7 +116,7 @@ impl<W> Reservations<W> {
     ///
     /// # Errors
     ///
-    /// Returns the batch if it would prepare a write to a reserved key.
+    /// Returns the batch if it would lock a reserved key.
     pub fn submit(
         &mut self,
         now: Instant,
@@ -203,8 +204,12 @@ mod tests {
 
     fn prepare(key: &[u8]) -> Command<'_> {
         let release = Command::Optimistic(OptimisticCommand::Release { key });
+        hold(vec![release, Command::Delete { keys: vec![key] }])
+    }
+
+    fn hold(then: Vec<Command<'_>>) -> Command<'_> {
         let part = Box::new(Transaction {
-            then: vec![release, Command::Delete { keys: vec![key] }],
+            then,
             ..Transaction::default()
         });
         let step = PartStep::Hold { decider: 0, part };
@@ -218,6 +223,7 @@ mod tests {
         match words[0] {
             b"put" => batch.put(key, b""),
             b"prepare" => batch.push(&prepare(key)),
+            b"prepare-read" => batch.push(&hold(vec![Command::Get { key }])),
             b"prepare-with-priority" => {
                 batch.push(&OptimisticCommand::priority());
                 batch.push(&prepare(key));
@@ -245,6 +251,7 @@ mod tests {
         submit(all, "reserve a");
         assert!(submit(all, "put a").is_empty());
         assert_eq!(submit(all, "prepare a"), ["refused"]);
+        assert_eq!(submit(all, "prepare-read a"), ["refused"]);
         for passes in ["prepare b", "prepare-with-priority a"] {
             assert_eq!(submit(all, passes), [passes]);
         }

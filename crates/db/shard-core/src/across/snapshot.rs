@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use kv_core::limits::BATCH_COMMANDS_MAX;
+use kv_core::overlay::CONFLICT;
 use kv_core::{
     Batch, Command, Operand, Reply, ReplyError, ShardRead, SlotSet, Transaction, TransactionReply,
 };
@@ -109,8 +110,12 @@ impl<C: Coordinator> Snapshot<'_, '_, C> {
             let outcome = self.locked(&mut locks, &id).await;
             policy.is_ordered = locks.is_out_of_order;
             locks.release().await;
-            if !policy.is_ordered {
-                return outcome;
+            match outcome {
+                _ if policy.is_ordered => {}
+                // Writers queue for these keys. They are unlocked between two of them, so a later
+                // optimistic round succeeds without delaying any.
+                Err(Ok(CONFLICT)) => return Err(Ok(RETRY)),
+                outcome => return outcome,
             }
         }
     }
