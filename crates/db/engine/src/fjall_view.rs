@@ -78,7 +78,11 @@ impl<'a> FjallView<'a> {
         if store.has_evicted() {
             self.engine.mark_referenced(key.hash);
         }
-        Ok(store.find(key)?.filter(Found::is_users))
+        // An entry advances the time, and then removes the due records in chunks, between which
+        // readers run. That can take seconds while they are on disk.
+        let now_ms = self.state.machine.now_ms();
+        let is_live = |it: &Found<'_>| it.meta.expires_ms == 0 || it.meta.expires_ms > now_ms;
+        Ok(store.find(key)?.filter(|it| it.is_users() && is_live(it)))
     }
 
     pub(crate) fn scan(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
 
 use engine::{Bookmark, Engine, FjallEngine, MemoryEngine, Options};
 use kv_core::layout::{KIND_STATE, STATE_SLOT, prefix, take_record};
@@ -103,6 +104,23 @@ fn keys_expire_at_the_same_entries_while_deadlines_move() {
     }
     warm_up(&real);
     assert!(bytes_of(&real) == bytes_of(&model));
+}
+
+#[test]
+fn due_keys_are_hidden_while_an_entry_is_removing_them() {
+    let dir = temporary();
+    let (real, _) = restarted(dir.path());
+    let (last, due_ms) = (key(KEYS - 1), 50_000);
+    thread::scope(|scope| {
+        let applier = scope.spawn(|| apply(&real, due_ms, &Command::Tick));
+        let mut is_applied = false;
+        while !is_applied {
+            is_applied = applier.is_finished();
+            let view = real.view();
+            assert_eq!(view.exists(&last).unwrap(), view.now_ms() < due_ms);
+        }
+    });
+    assert_eq!(real.view().len(), 1);
 }
 
 #[test]
