@@ -3,6 +3,8 @@
 use std::fmt;
 use std::io;
 
+use rustix::io::Errno;
+
 /// An error with advice. Put outermost of all, or anywhere in the chain.
 #[derive(Debug)]
 pub struct Hint {
@@ -65,6 +67,9 @@ fn advice<'a>(cause: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
     {
         return advice(inner);
     }
+    if cause.downcast_ref().and_then(Errno::from_io_error) == Some(Errno::MFILE) {
+        return Some("raise the limit of open files: `ulimit -n`, or `LimitNOFILE` with systemd");
+    }
     if let Some(hint) = cause.downcast_ref::<Hint>() {
         return Some(&hint.hint);
     }
@@ -122,6 +127,12 @@ mod tests {
     fn a_refused_permission_names_the_user() {
         let error = anyhow::Error::from(io::Error::from(io::ErrorKind::PermissionDenied));
         assert!(render(&error.context("cannot open it")).contains("runs as user ID "));
+    }
+
+    #[test]
+    fn too_many_open_files_name_the_limit() {
+        let error = anyhow::Error::from(io::Error::from(Errno::MFILE));
+        assert!(render(&error.context("cannot open it")).contains("hint: raise the limit"));
     }
 
     #[test]
