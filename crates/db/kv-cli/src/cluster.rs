@@ -146,8 +146,17 @@ pub(crate) fn policy(policy: Policy) -> LeasePolicy {
     }
 }
 
+/// The lease policy that a node reports, with its zones.
+pub(crate) fn lease_of(status: &StatusResponse) -> String {
+    let policy = describe(&status.lease_policy.unwrap_or_default());
+    match status.lease_zones.join(",").as_str() {
+        "" => policy,
+        zones => format!("{policy} --zones {zones}"),
+    }
+}
+
 /// A policy as a person would type it.
-pub(crate) fn describe(policy: &LeasePolicy) -> String {
+fn describe(policy: &LeasePolicy) -> String {
     let name = match policy.mode() {
         LeaseMode::Unspecified => "unknown",
         LeaseMode::Promised => "promised",
@@ -190,12 +199,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<ExitCode> {
 }
 
 async fn show_lease(client: &ClientArgs) -> Result<ExitCode> {
-    let status = newest_status(client).await?;
-    let policy = describe(&status.lease_policy.unwrap_or_default());
-    match status.lease_zones.join(",").as_str() {
-        "" => println!("{policy}"),
-        zones => println!("{policy} --zones {zones}"),
-    }
+    println!("{}", lease_of(&newest_status(client).await?));
     Ok(ExitCode::SUCCESS)
 }
 

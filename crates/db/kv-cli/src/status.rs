@@ -196,9 +196,7 @@ fn summarise(
             .unwrap_or_default(),
         leader: leader.map_or(0, |status| status.node_id),
         term: source.map_or(0, |status| status.term),
-        lease: source
-            .and_then(|status| status.lease_policy)
-            .map_or_else(|| "unknown".to_owned(), |policy| cluster::describe(&policy)),
+        lease: source.map_or_else(|| "unknown".to_owned(), cluster::lease_of),
         feature_level: statuses
             .values()
             .map(|(_, status)| status.feature_level)
