@@ -170,9 +170,7 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
             slots_left,
             progress,
         } = departure;
-        // Empty slots also take time, for which there is no estimate.
-        let is_known = progress.began_ms > 0 && (progress.left > 0 || slots_left == 0);
-        let left_ms = progress.time_left().filter(|_| is_known);
+        let left_ms = progress.time_left_for(slots_left);
         pb::Departure {
             group: group.get(),
             slots: progress.slots,

@@ -24,7 +24,7 @@ moving_copied_bytes Bytes migrated out of a group since the last configuration c
 moving_left_bytes Estimated bytes that have yet to leave a group.
 moving_left_seconds Estimated time until a group's migration ends.
 moving_slots Slots that have yet to leave a group.
-moving_writes_waited_seconds The longest wait of a write to a migrating slot.
+moving_writes_waited_seconds The longest time for which a migrating slot was unavailable.
 passwords_checked_total Passwords hashed by this node.
 passwords_told_total Password verifications learned from peers.
 peer_dropped_total Raft messages dropped because the queue to a peer was full.

@@ -20,6 +20,9 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// Reports within this period are merged into one sample.
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
 
+/// Copying less than this takes no time worth estimating.
+const FEW_BYTES: u64 = 1 << 20;
+
 /// A group's outgoing migrations since a configuration was made. Bytes count keys and values.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Progress {
@@ -62,6 +65,19 @@ impl Progress {
             (_, 0) => None,
             (left, rate) => Some(Duration::from_millis(left.saturating_mul(1_000) / rate)),
         }
+    }
+
+    /// The same when `slots_left` have yet to move. Nearly empty slots are estimated by their
+    /// number, because a migration takes several commits whatever its size.
+    #[must_use]
+    pub fn time_left_for(&self, slots_left: u64) -> Option<Duration> {
+        let has_data = self.left > 0 && self.bytes + self.copied + self.left >= FEW_BYTES;
+        if has_data || slots_left == 0 {
+            return self.time_left();
+        }
+        let took_ms = self.told_ms.saturating_sub(self.began_ms);
+        let left_ms = took_ms.saturating_mul(slots_left).checked_div(self.slots)?;
+        Some(Duration::from_millis(left_ms))
     }
 
     /// Appends the binary form: version u8 | the fields in their order, each u64.

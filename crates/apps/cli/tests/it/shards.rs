@@ -160,7 +160,7 @@ fn slots_in_flight_are_reported_until_they_arrive() {
     cluster.start_node(2);
     cluster.wait_ready(2);
     let moved = moving.wait_for_line("200 slots with ").unwrap_or_default();
-    assert!(moved.contains("; writes to them waited "), "{moved}");
+    assert!(moved.contains("; each was unavailable for "), "{moved}");
     assert_eq!(moving.wait(), Some(0));
     assert!(!printed(&cluster, &["status"]).contains("moving"));
     cluster.stop();

@@ -28,7 +28,7 @@ pub(crate) struct Leaving {
     bytes_per_second: u64,
     /// About how long it will take; unknown while nothing moves.
     left_ms: Option<u64>,
-    /// For how long writes to a slot waited, at most.
+    /// The longest time for which a slot was unavailable.
     writes_waited_us: u64,
     #[serde(skip)]
     took_ms: u64,
@@ -113,7 +113,7 @@ pub(super) fn moved(configuration: &Configuration) -> Option<String> {
     let mut text = format!("{slots} with {bytes} moved in {took:#}");
     if all.writes_waited_us > 0 {
         let waited_ms = all.writes_waited_us.div_ceil(1_000);
-        text += &format!("; writes to them waited {waited_ms} ms at most");
+        text += &format!("; each was unavailable for {waited_ms} ms at most");
     }
     (all.slots > 0).then_some(text)
 }
@@ -226,7 +226,7 @@ mod tests {
         let line = "from group 1: 1,000 of 4,096 slots, 10.00 MiB of about 40.00 MiB, \
                     2.00 MiB/s, 15s left";
         assert_eq!(Leaving::from(&one).line().as_deref(), Some(line));
-        let end = "2,000 slots with 20.00 MiB moved in 5s; writes to them waited 3 ms at most";
+        let end = "2,000 slots with 20.00 MiB moved in 5s; each was unavailable for 3 ms at most";
         assert_eq!(moved(&configuration).as_deref(), Some(end));
         // The second group's slots have no destination.
         configuration.departures[1].left_ms = None;

@@ -122,7 +122,7 @@ fn migrations(monitor: &Monitor, configuration: &Configuration) -> Value {
             "slots_moved": progress.slots,
             "slots_left": departure.slots_left,
             "bytes_per_second": progress.rate,
-            "seconds_left": progress.time_left().map(|it| it.as_secs()),
+            "seconds_left": progress.time_left_for(departure.slots_left).map(|it| it.as_secs()),
         })
     });
     migrations.collect()

@@ -111,7 +111,7 @@ impl Leader for MigrationSource<'_> {
         match &outcome {
             Outcome::Moved => {
                 let waited = migration.pause().map_or_else(String::new, |pause| {
-                    format!("; writes to them waited {} ms", pause.as_millis())
+                    format!("; they were unavailable for {} ms", pause.as_millis())
                 });
                 tracing::info!("slots {slots} went from {from} to {to}{waited}");
             }

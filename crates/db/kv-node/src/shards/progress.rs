@@ -182,7 +182,7 @@ fn measure(group: GroupId, slots_left: u64, progress: &Progress) {
     // A group with no slots left to move has no rate.
     let rate = if slots_left > 0 { rate } else { 0 };
     let time_left = progress
-        .time_left()
+        .time_left_for(slots_left)
         .map_or(f64::INFINITY, |it| it.as_secs_f64());
     for (name, value) in [
         ("kontiki_moving_slots", slots_left as f64),

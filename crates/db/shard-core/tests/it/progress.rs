@@ -107,3 +107,19 @@ fn a_new_leader_continues_the_progress_and_another_change_resets_it() {
     assert_eq!((ended.slots, ended.bytes), (4_096, 4_096_000));
     assert_eq!((ended.number, ended.began_ms), (begun.number + 1, 9));
 }
+
+#[test]
+fn nearly_empty_slots_are_estimated_by_their_number() {
+    let mut progress = Progress {
+        told_ms: 11_000,
+        bytes: 450,
+        left: 20,
+        rate: 12,
+        ..Progress::new(1, 1_000)
+    };
+    assert_eq!(progress.time_left_for(9_000), None, "no slot has moved");
+    progress.slots = 1_000;
+    assert_eq!(progress.time_left_for(9_000), Some(Duration::from_secs(90)));
+    (progress.left, progress.rate) = (8 << 20, 2 << 20);
+    assert_eq!(progress.time_left_for(9_000), Some(Duration::from_secs(4)));
+}
