@@ -27,6 +27,8 @@ struct Check<'h> {
     headline: &'h Headline,
     /// The measured row, which has a ratio; or why there is none.
     outcome: Result<Row, String>,
+    /// This CPU runs the kernels with which the committed ratio was measured.
+    is_comparable: bool,
 }
 
 pub(super) fn run(args: &BenchArgs) -> Result<()> {
@@ -56,6 +58,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
     if args.update {
         let measured = checks
             .iter()
+            .filter(|it| it.is_comparable)
             .filter_map(|it| Some((it.headline, it.ratio()?)));
         let updated = measured.fold(read()?, |text, (row, ratio)| row.update(&text, ratio));
         fs::write(&path, updated).with_context(shown)?;
@@ -133,6 +136,13 @@ fn check_all<'h>(
     checks
 }
 
+fn has_avx512_vnni() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return is_x86_feature_detected!("avx512vnni");
+    #[cfg(not(target_arch = "x86_64"))]
+    false
+}
+
 impl<'h> Check<'h> {
     fn new(headline: &'h Headline, rows: &Result<Vec<Row>>) -> Self {
         let Headline { what, peer, .. } = headline;
@@ -144,7 +154,11 @@ impl<'h> Check<'h> {
             Ok(Some(row)) if row.kontiki.is_none() => Err("Kontiki has no figure".to_owned()),
             Ok(Some(_)) => Err(format!("the peer is missing: {peer}")),
         };
-        Self { headline, outcome }
+        Self {
+            headline,
+            outcome,
+            is_comparable: headline.bench != Bench::Kmeans || has_avx512_vnni(),
+        }
     }
 
     fn ratio(&self) -> Option<f64> {
@@ -157,7 +171,7 @@ impl<'h> Check<'h> {
     }
 
     fn has_dropped(&self) -> bool {
-        self.change().is_some_and(|change| change < -DROP_MAX)
+        self.is_comparable && self.change().is_some_and(|change| change < -DROP_MAX)
     }
 
     fn failure(&self) -> Option<String> {
@@ -182,6 +196,7 @@ impl<'h> Check<'h> {
         let change = self.change().map(|it| format!("{:+.0} %", it * 100.0));
         let verdict = match &change {
             None => "NOT MEASURED",
+            Some(_) if !self.is_comparable => "not compared: needs AVX-512 VNNI",
             Some(_) if self.has_dropped() => "DROPPED",
             Some(_) => "ok",
         };

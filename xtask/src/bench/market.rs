@@ -2,7 +2,6 @@
 //! streams, and people who shop.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,11 +13,12 @@ use crate::bench::BenchArgs;
 use crate::bench::encryption::Certificates;
 use crate::bench::process::{Server, resident_bytes};
 use crate::bench::report::{Row, Table, median};
-use crate::bench::systems::{Programs, Running, System, clean};
+use crate::bench::systems::{Programs, Running, System, clean, free_ports};
 
-/// Where the market listens: calls, pages.
-const MARKET: &str = "127.0.0.1:50951";
-const WEB: &str = "127.0.0.1:50952";
+/// The market's gRPC and web listeners. The ports are below the ephemeral range, in which the
+/// nodes' own connections could take them.
+const MARKET: &str = "127.0.0.1:24951";
+const WEB: &str = "127.0.0.1:24952";
 
 const PURCHASES: &str = "purchases of 100 hot items";
 
@@ -301,10 +301,7 @@ fn postgres(directory: &Path, seconds: &str) -> Result<Option<f64>> {
     fs::create_dir_all(&place)?;
     fs::write(place.join("tables.sql"), TABLES)?;
     fs::write(place.join("purchase.sql"), PURCHASE)?;
-    // Free again when it is known.
-    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
-        .local_addr()?
-        .port();
+    let port = free_ports()?;
     // The server's programs need not be on the path.
     let script = format!(
         "set -e; cd {place}; export PATH=$PATH:$(ls -d /usr/lib/postgresql/*/bin | tail -1)\n\

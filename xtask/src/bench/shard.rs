@@ -37,23 +37,34 @@ const STAYING: &str = "14336-16383";
 /// Writes a second to the slots that move, and to the others.
 const RATES: [(&str, u64); 2] = [(MOVING, 30_000), (STAYING, 4_000)];
 
+/// The light load is smaller by this factor, and leaves CPU time for the migration.
+const LIGHT: u64 = 10;
+
 /// What the writers of [`RATES`] saw.
 type Seen = [Value; 2];
+
+/// Migrations under client load.
+#[derive(Debug, Default)]
+struct Loaded {
+    seen: Seen,
+    /// The longest unavailability of migrating slots, as the nodes report it, in milliseconds.
+    frozen: f64,
+    /// MB a second, if a migration ended in time.
+    rate: Option<f64>,
+}
 
 /// What one round found.
 #[derive(Debug, Default)]
 struct Round {
-    /// Before there is a second group, when it has half of what moves, and while that does.
+    /// Before there is a second group, and when it has half of what moves.
     single: Seen,
     quiet: Seen,
-    moving: Seen,
+    /// Under the full load, and the light one.
+    loaded: Loaded,
+    light: Loaded,
     /// The percentage of CPU steal time, without and with migration.
     stolen: [f64; 2],
-    /// The longest unavailability of migrating slots under load, as the nodes report it, in
-    /// milliseconds.
-    frozen: f64,
-    /// MB a second: under load, alone, and alone with long values.
-    loaded: Option<f64>,
+    /// MB a second without load, also with long values.
     short: f64,
     long: f64,
     valkey_cluster: Option<f64>,
@@ -83,35 +94,19 @@ fn measure(programs: &Programs, seconds: u64) -> Result<Round> {
     let mut found = Round::default();
     let cluster = Cluster::start(programs)?;
     let megabytes = cluster.fill(KEYS, VALUE_BYTES)?;
-    found.single = cluster.steady(seconds.div_ceil(4))?;
+    found.single = cluster.steady(seconds.div_ceil(4), 1)?;
     cluster.add_empty_group()?;
     found.short = megabytes / cluster.there_and_back(1)?;
     let began = Stolen::now()?;
-    let mut durations = Vec::new();
-    found.moving = thread::scope(|scope| {
-        let load = scope.spawn(|| cluster.steady(seconds));
-        while !load.is_finished() {
-            for group in ["2", "1"] {
-                let migration = cluster.migrate(group)?;
-                found.frozen = found.frozen.max(migration.frozen);
-                // A migration that outlasts the load speeds up.
-                durations.extend((!load.is_finished()).then_some(migration.seconds));
-            }
-        }
-        load.join().expect("the load does not panic")
-    })?;
+    found.loaded = cluster.migrate_under_load(megabytes, seconds, 1)?;
     found.stolen[1] = began.percent_since()?;
-    if durations.is_empty() {
-        eprintln!("warning: no migration ended within {seconds} s of load: raise --seconds");
-    } else {
-        found.loaded = Some(megabytes * durations.len() as f64 / durations.iter().sum::<f64>());
-    }
+    found.light = cluster.migrate_under_load(megabytes, seconds.div_ceil(2), LIGHT)?;
     cluster.shard(&["move", HALF, "2"])?;
     thread::sleep(CLEAN_UP_DELAY);
     cluster.wait_until_idle();
     // As long as the other: checkpoints come by themselves, too.
     let began = Stolen::now()?;
-    found.quiet = cluster.steady(seconds)?;
+    found.quiet = cluster.steady(seconds, 1)?;
     found.stolen[0] = began.percent_since()?;
     drop(cluster);
     let cluster = Cluster::start(programs)?;
@@ -126,7 +121,7 @@ fn measure(programs: &Programs, seconds: u64) -> Result<Round> {
 /// What one migration took.
 struct Migration {
     seconds: f64,
-    /// See [`Round::frozen`].
+    /// See [`Loaded::frozen`].
     frozen: f64,
 }
 
@@ -173,10 +168,33 @@ impl<'p> Cluster<'p> {
         Ok(seconds.sum::<Result<f64>>()? / f64::from(2 * trips))
     }
 
+    /// Migrates the slots back and forth for as long as the load lasts.
+    fn migrate_under_load(&self, megabytes: f64, seconds: u64, divisor: u64) -> Result<Loaded> {
+        let (mut durations, mut frozen) = (Vec::new(), 0.0_f64);
+        let seen = thread::scope(|scope| {
+            let load = scope.spawn(|| self.steady(seconds, divisor));
+            while !load.is_finished() {
+                for group in ["2", "1"] {
+                    let migration = self.migrate(group)?;
+                    frozen = frozen.max(migration.frozen);
+                    // A migration that outlasts the load speeds up.
+                    durations.extend((!load.is_finished()).then_some(migration.seconds));
+                }
+            }
+            load.join().expect("the load does not panic")
+        })?;
+        if durations.is_empty() {
+            eprintln!("warning: no migration ended within {seconds} s of load: raise --seconds");
+        }
+        let rate = megabytes * durations.len() as f64 / durations.iter().sum::<f64>();
+        let rate = (!durations.is_empty()).then_some(rate);
+        Ok(Loaded { seen, frozen, rate })
+    }
+
     fn migrate(&self, group: &str) -> Result<Migration> {
         let began = Instant::now();
         let told = self.shard(&["move", MOVING, group])?;
-        let waited = told.split_once(" waited ").and_then(|(_, rest)| {
+        let waited = told.split_once(" unavailable for ").and_then(|(_, rest)| {
             let (number, _) = rest.split_once(" ms")?;
             number.replace(',', "").parse().ok()
         });
@@ -191,10 +209,11 @@ impl<'p> Cluster<'p> {
         (self.programs).client(&self.running, &[&["shard"], words].concat())
     }
 
-    /// Writes at steady rates; what the loaders say.
-    fn steady(&self, seconds: u64) -> Result<Seen> {
+    /// Writes at [`RATES`] divided by `divisor`; what the loaders say.
+    fn steady(&self, seconds: u64, divisor: u64) -> Result<Seen> {
         let (programs, port) = (self.programs, self.port);
-        let write = |(slots, rate)| {
+        let write = |(slots, rate): (&str, u64)| {
+            let rate = rate / divisor;
             let words = format!(
                 "steady --endpoint 127.0.0.1:{port} --rate {rate} --slots {slots} --keys {KEYS} \
                  --value-bytes {VALUE_BYTES} --seconds {seconds}"

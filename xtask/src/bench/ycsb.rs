@@ -157,8 +157,8 @@ fn method(seconds: u64) -> String {
          \n\
          The rates are peaks, from a closed loop. Each system is then offered a share of its own peak in\n\
          an open loop, for {seconds} s. Latency counts from the time an operation was due, so there is no\n\
-         coordinated omission. The p99 columns show Kontiki / peer in milliseconds; the plot compares them at\n\
-         equal throughput.\n\
+         coordinated omission. The p99 columns show Kontiki / peer in milliseconds. The plot shows\n\
+         them against the achieved throughput, which can fall when a system does not keep up.\n\
          \n\
          This differs from YCSB in two ways. A record is one value, not ten fields of 100 B, so an update\n\
          writes 1,000 B instead of 100 B. The client is `bench/loader`, on one thread and the servers'\n\

@@ -17,6 +17,11 @@ use crate::bench::systems::{Programs, Running, ask};
 /// it, and a node moves its watch history to disk after about five idle seconds.
 const REST: Duration = Duration::from_secs(10);
 
+const UNDER_LOAD: &str = "1 node, after a crash under load";
+
+/// With a tenth as many keys as otherwise, that is 3 GB by default.
+const LONG_VALUE_BYTES: u32 = 3_000;
+
 /// A system with some number of keys.
 #[derive(Clone, Copy, Debug, Default)]
 struct Measured {
@@ -38,6 +43,12 @@ pub(super) fn run(programs: &Programs, systems: &[System], args: &BenchArgs) -> 
     let (valkey, one) = (of(Valkey, small)?, of(Kontiki1, small)?);
     let (three, etcd) = (of(Kontiki3, small)?, of(Etcd3, small)?);
     let (valkey_large, one_large) = (of(Valkey, large)?, of(Kontiki1, large)?);
+    let interrupted = |keys, value_bytes| match systems.contains(&Kontiki1) {
+        true => crash_under_load(programs, keys, value_bytes),
+        false => Ok(Measured::default()),
+    };
+    let short = interrupted(large, VALUE_BYTES)?;
+    let long = interrupted(small, LONG_VALUE_BYTES)?;
 
     let [small, large] = [small, large].map(|keys| number(Some(keys as f64)));
     let memory = |keys, nodes, both, peer: System, aim| {
@@ -50,6 +61,7 @@ pub(super) fn run(programs: &Programs, systems: &[System], args: &BenchArgs) -> 
     };
     let (largest, all) = ((three.largest, valkey.total), (three.total, etcd.total));
     let at_large = |of: fn(Measured) -> Option<f64>| (of(one_large), of(valkey_large));
+    let of_long = format!("{small} long");
     let mut rows = vec![
         memory(&small, "1 node", (one.total, valkey.total), Valkey, 1.6),
         memory(&small, "the largest of 3 nodes", largest, Valkey, 1.6),
@@ -62,6 +74,9 @@ pub(super) fn run(programs: &Programs, systems: &[System], args: &BenchArgs) -> 
         )
         .with_at_most(2.0),
         restart(&large, "1 node, after a crash", at_large(|it| it.crashed)),
+        restart(&large, UNDER_LOAD, (short.crashed, None)),
+        restart(&of_long, "1 node, after a shutdown", (long.stopped, None)).with_at_most(2.0),
+        restart(&of_long, UNDER_LOAD, (long.crashed, None)),
         restart(
             &small,
             "3 nodes, after a crash",
@@ -79,6 +94,7 @@ pub(super) fn run(programs: &Programs, systems: &[System], args: &BenchArgs) -> 
              process to its first successful `GET`, with a warm page cache. A *crash* is a SIGKILL of\n\
              all nodes, which then replay the log since their last checkpoint; a *shutdown* writes a\n\
              checkpoint and leaves nothing to replay. Valkey replays its append-only file in both cases.\n\
+             *Under load*, the crash follows the last write of the load at once. *Long* keys have values of {LONG_VALUE_BYTES} B.\n\
              The peers are {valkey} and {etcd}. Each figure is from one run.",
             rest = REST.as_secs(),
             valkey = Valkey.version(),
@@ -111,6 +127,21 @@ fn measure(programs: &Programs, system: System, keys: u64) -> Result<Measured> {
     }
     eprintln!("  {measured:?}");
     Ok(measured)
+}
+
+/// Restarts one node that is killed right after its load, when a checkpoint may be unfinished.
+fn crash_under_load(programs: &Programs, keys: u64, value_bytes: u32) -> Result<Measured> {
+    eprintln!("{keys} keys of {value_bytes} B: a crash under load");
+    let mut running = programs.start(Kontiki1)?;
+    programs.fill_random(&running, keys, value_bytes)?;
+    running.kill()?;
+    let crashed = Some(restart(programs, &mut running, keys)?);
+    running.shut_down()?;
+    Ok(Measured {
+        crashed,
+        stopped: Some(restart(programs, &mut running, keys)?),
+        ..Measured::default()
+    })
 }
 
 /// Starts a stopped system, and returns the seconds until it served the key that was written last.

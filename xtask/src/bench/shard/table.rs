@@ -25,26 +25,26 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
     };
     let p99 = |what, writer, peer, when| {
         let both = (
-            ms(|it| &it.moving, writer, "p99_us"),
+            ms(|it| &it.loaded.seen, writer, "p99_us"),
             ms(when, writer, "p99_us"),
         );
         Row::at_most(what, both, peer, "ms").reported()
     };
     let failed = rounds
         .iter()
-        .flat_map(|it| &it.moving)
+        .flat_map(|it| it.loaded.seen.iter().chain(&it.light.seen))
         .map(|it| it["errors"].as_f64());
     let others = p99("p99 of writes to other slots", 1, "no migration", |it| {
         &it.quiet
     });
     let beside = |what, both, unit| Row::at_most(what, both, "no migration", unit).reported();
     let longest = (
-        ms(|it| &it.moving, 0, "longest_us"),
+        ms(|it| &it.loaded.seen, 0, "longest_us"),
         ms(|it| &it.quiet, 0, "longest_us"),
     );
     let stolen = |nth: usize| median(rounds.iter().map(|it| it.stolen[nth]).collect());
     let stolen = (stolen(1), stolen(0));
-    let frozen = median(rounds.iter().map(|it| it.frozen).collect());
+    let frozen = median(rounds.iter().map(|it| it.loaded.frozen).collect());
     let failed = row(
         "failed writes during migration, in all rounds",
         failed.sum(),
@@ -78,11 +78,16 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
 fn speeds(rounds: &[Round]) -> Vec<Row> {
     let middle = |of: fn(&Round) -> f64| median(rounds.iter().map(of).collect());
     let long = middle(|it| it.long);
-    let loaded = median(rounds.iter().filter_map(|it| it.loaded).collect());
+    let loaded = median(rounds.iter().filter_map(|it| it.loaded.rate).collect());
+    let light = median(rounds.iter().filter_map(|it| it.light.rate).collect());
+    let light_p99 = rounds.iter().map(|it| it.light.seen[1]["p99_us"].as_f64());
+    let light_p99 = median(light_p99.flatten().map(|us| us / 1_000.0).collect());
     let valkey = median(rounds.iter().filter_map(|it| it.valkey_cluster).collect());
     let what = format!("the same with values of {LONG_BYTES} B");
     vec![
         row("migration under load", loaded, "MB/s").with_at_least(25.0),
+        row("migration under a tenth of the load", light, "MB/s"),
+        row("p99 of writes to other slots then", light_p99, "ms"),
         row(
             "migration on an otherwise idle cluster",
             middle(|it| it.short),
