@@ -71,7 +71,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "shard-sim",
-        uses: "bytes futures-util kv-core push-core shard-core sim stdx",
+        uses: "bytes futures-util group-core kv-core push-core shard-core sim stdx",
         tests_use: "",
     },
     Layer {
