@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use kv::client::{Client, Consistency, Expiry, Listing};
@@ -367,7 +368,11 @@ async fn a_running_node_repairs_what_it_finds_damaged() {
     let leader = cluster.leader().await.unwrap();
     let engine = cluster.data_dir(leader).join("engine");
     let table = largest(&engine, &|name| name.contains("/tables/"));
-    flip(&table, fs::read(&table).unwrap().len() / 2);
+    // A record that is still in memory is not read, so many are damaged.
+    let file = fs::OpenOptions::new().write(true).open(&table).unwrap();
+    for at in (0..file.metadata().unwrap().len() * 3 / 4).step_by(20_000) {
+        file.write_all_at(b"damaged", at + 5_000).unwrap();
+    }
 
     // Reading all keys finds the damage.
     let reader = client_of([cluster.grpc(leader)]);
