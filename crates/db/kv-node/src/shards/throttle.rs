@@ -15,18 +15,6 @@ use crate::node::handle::ReplicaHandle;
 /// An entry that takes longer than this shares the nodes with others, even if none has ever been faster.
 const USUAL: Duration = Duration::from_millis(10);
 
-/// Under client load, entries shrink while they take this much longer than the fastest one.
-/// Clients' writes queue for about as long.
-const DELAY_TARGET: Duration = Duration::from_millis(3);
-
-/// The bounds of an entry under client load, and the step by which it grows.
-const BYTES_MIN: usize = 32 << 10;
-const BYTES_MAX: usize = 256 << 10;
-const BYTES_STEP: usize = 4 << 10;
-
-/// Records dropped per entry, for each KiB that an entry may copy.
-const DROPPED_PER_KIB: u64 = 24;
-
 /// The longest pause: slots arrive some day, however busy all are.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -48,22 +36,21 @@ pub(super) struct Limits {
 }
 
 impl Limits {
+    /// Less than a millisecond of a Raft thread. With so few entries in flight, the rate falls as
+    /// the commit latency rises. Twice the size is faster, but on saturated CPUs it multiplies the
+    /// p99 of clients. Records must be dropped as fast as they are copied, because the next slots
+    /// wait for that.
+    const LOADED: Self = Self {
+        bytes: 64 << 10,
+        in_flight: 2,
+        dropped: 1_536,
+    };
     /// Batches of twice this size cost more CPU time.
     const IDLE: Self = Self {
         bytes: 256 << 10,
         in_flight: 16,
         dropped: 4_096,
     };
-
-    /// One entry at a time, so that the rate falls as the commit latency rises. Records must be
-    /// dropped as fast as they are copied, because the next slots wait for that.
-    const fn loaded(bytes: usize) -> Self {
-        Self {
-            bytes,
-            in_flight: 1,
-            dropped: (bytes >> 10) as u64 * DROPPED_PER_KIB,
-        }
-    }
 }
 
 /// About how much data migrates at once. What clients write to it while it is copied has to be noted, and is sent twice.
@@ -125,7 +112,7 @@ impl<'h> Throttle<'h> {
     /// How much the next entry may do.
     pub(super) fn limits(&mut self) -> Limits {
         if self.has_clients() {
-            Limits::loaded(self.delay.bytes)
+            Limits::LOADED
         } else {
             Limits::IDLE
         }
@@ -140,34 +127,24 @@ impl<'h> Throttle<'h> {
     }
 }
 
-/// What others add to the time that an entry takes, and the size that follows from it (additive
-/// increase, multiplicative decrease).
+/// What others add to the time that an entry takes.
 #[derive(Debug)]
 struct QueueingDelay {
     /// What the fastest entry took.
     fastest: Duration,
-    /// The size of the next entry under client load.
-    bytes: usize,
 }
 
 impl Default for QueueingDelay {
     fn default() -> Self {
-        Self {
-            fastest: Duration::MAX,
-            bytes: BYTES_MIN,
-        }
+        Self { fastest: USUAL }
     }
 }
 
 impl QueueingDelay {
-    /// Adapts the size to an entry's latency. Returns the pause: twice what others added.
+    /// Twice what others added.
     fn pause_after(&mut self, took: Duration) -> Duration {
         self.fastest = self.fastest.min(took);
-        self.bytes = match took > self.fastest + DELAY_TARGET {
-            true => (self.bytes / 4 * 3).max(BYTES_MIN),
-            false => (self.bytes + BYTES_STEP).min(BYTES_MAX),
-        };
-        let added = took.saturating_sub(2 * self.fastest.min(USUAL));
+        let added = took.saturating_sub(2 * self.fastest);
         (2 * added).min(PAUSE_MAX)
     }
 }
@@ -185,21 +162,5 @@ mod tests {
         }
         // The first one may be among others already.
         assert_eq!(QueueingDelay::default().pause_after(ms(50)), ms(60));
-    }
-
-    #[test]
-    fn entries_grow_until_they_queue_whatever_the_round_trip() {
-        for round_trip in [1, 100].map(Duration::from_millis) {
-            let mut delay = QueueingDelay::default();
-            let mut size_after = |queued: Duration| {
-                for _ in 0..100 {
-                    delay.pause_after(round_trip + queued);
-                }
-                delay.bytes
-            };
-            assert_eq!(size_after(Duration::ZERO), BYTES_MAX);
-            assert_eq!(size_after(2 * DELAY_TARGET), BYTES_MIN);
-            assert_eq!(size_after(DELAY_TARGET), BYTES_MAX);
-        }
     }
 }
