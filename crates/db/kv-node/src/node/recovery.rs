@@ -3,6 +3,7 @@
 use core::time::Duration;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{panic, thread};
 
 use engine::{Engine, EngineError, FjallEngine};
 use raft::{HardState, LogBase, Membership, Payload, Restored};
@@ -32,6 +33,10 @@ const DIRTY_MAX_LEAST: ByteSize = ByteSize::mib(32);
 /// Records that a start reads before the node serves, in all groups together: a quarter of a second.
 /// The engines of the others warm up in the background.
 const EAGER_BYTES_MAX: ByteSize = ByteSize::mib(32);
+
+/// Opening an engine mostly waits for syncs, so a node with many groups opens them on several threads.
+const GROUPS_PER_THREAD: usize = 8;
+const OPEN_THREADS_MAX: usize = 8;
 
 /// What a node starts from.
 pub(crate) struct Recovery {
@@ -73,22 +78,18 @@ pub(crate) fn recover(
     let mut others = hosting::on_disk(data.path())?;
     others.retain(|(group, _)| !renewing::is_lost(&group_dir(data.path(), *group)));
     hosted.extend(others);
-    let mut engines = Vec::with_capacity(hosted.len());
+    let ids: Vec<_> = hosted.iter().map(|(group, _)| *group).collect();
+    let engines = start_engines(config, data.path(), &ids)?;
     let mut is_rebased = false;
-    let mut loaded_bytes = 0;
-    for (group, _) in &hosted {
-        let dir = group_dir(data.path(), *group);
-        let engine = start_engine(config, &dir.join("engine"), *group, loaded_bytes)?;
-        loaded_bytes += engine.stats().resident_bytes;
-        let snapshots = make_snapshots_dir(&dir)?;
-        if let Some(installation) = snapshot::pending_installation(&snapshots, &*engine)? {
+    for (group, engine) in ids.iter().zip(&engines) {
+        let snapshots = group_dir(data.path(), *group).join("snapshots");
+        if let Some(installation) = snapshot::pending_installation(&snapshots, &**engine)? {
             let base_index = groups.get(group).map_or(LogIndex::ZERO, |it| it.base.index);
             if base_index < installation.base.index {
                 write_base(&mut *log, *group, &installation.base)?;
                 is_rebased = true;
             }
         }
-        engines.push(engine);
     }
     if is_rebased {
         drop(log);
@@ -190,19 +191,58 @@ fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Opens an engine after others have loaded so many bytes, and starts its warm-up.
-fn start_engine(
+/// Opens the engines of these groups and starts their warm-up. Returns them in the same order, or
+/// the error of the first group that failed.
+fn start_engines(
     config: &Config,
-    dir: &Path,
-    group: GroupId,
-    loaded_bytes: u64,
-) -> Result<Arc<dyn Engine>, StartError> {
-    let left = |total: ByteSize| ByteSize::bytes(total.get().saturating_sub(loaded_bytes));
-    let memory = left(config.engine_memory);
-    let eager = left(EAGER_BYTES_MAX).min(memory);
-    let engine = open_engine_lazily(config, dir, group, memory, eager)?;
-    engine.warm_up_in_background();
-    Ok(engine)
+    data_dir: &Path,
+    groups: &[GroupId],
+) -> Result<Vec<Arc<dyn Engine>>, StartError> {
+    let threads = (groups.len() / GROUPS_PER_THREAD).clamp(1, OPEN_THREADS_MAX);
+    thread::scope(|scope| {
+        let mut opening = Vec::with_capacity(threads);
+        for chunk in groups.chunks(groups.len().div_ceil(threads)) {
+            let open = move || start_in_turn(config, data_dir, chunk, threads as u64);
+            let thread = thread::Builder::new().name("engine-open".to_owned());
+            let spawned = thread.spawn_scoped(scope, open);
+            opening.push(spawned.map_err(|source| StartError::Io {
+                action: "start the threads for",
+                path: data_dir.to_path_buf(),
+                source,
+            })?);
+        }
+        let mut engines = Vec::with_capacity(groups.len());
+        for thread in opening {
+            engines.extend(
+                thread
+                    .join()
+                    .unwrap_or_else(|it| panic::resume_unwind(it))?,
+            );
+        }
+        Ok(engines)
+    })
+}
+
+/// The work of one of `threads` threads, which share the memory budget equally.
+fn start_in_turn(
+    config: &Config,
+    data_dir: &Path,
+    groups: &[GroupId],
+    threads: u64,
+) -> Result<Vec<Arc<dyn Engine>>, StartError> {
+    let (mut engines, mut loaded_bytes) = (Vec::<Arc<dyn Engine>>::new(), 0);
+    for &group in groups {
+        let left =
+            |all: ByteSize| ByteSize::bytes((all.get() / threads).saturating_sub(loaded_bytes));
+        let (dir, memory) = (group_dir(data_dir, group), left(config.engine_memory));
+        let eager = left(EAGER_BYTES_MAX).min(memory);
+        let engine = open_engine_lazily(config, &dir.join("engine"), group, memory, eager)?;
+        make_snapshots_dir(&dir)?;
+        loaded_bytes += engine.stats().resident_bytes;
+        engine.warm_up_in_background();
+        engines.push(engine);
+    }
+    Ok(engines)
 }
 
 /// Opens an engine and reads all its records, which finds any corruption.
@@ -247,7 +287,7 @@ fn open_engine_lazily(
             // The directory is ours. Who had it open a moment ago lets go of it later, without a sign.
             Err(EngineError::InUse { .. }) if attempts > 0 => {
                 attempts -= 1;
-                std::thread::sleep(REOPEN_PAUSE);
+                thread::sleep(REOPEN_PAUSE);
             }
             opened => break opened,
         }

@@ -124,6 +124,37 @@ async fn keys_go_where_their_slots_go_and_survive_a_restart() {
     assert_eq!(handle.admin().shards(Some(2)).await.unwrap().number, 2);
 }
 
+/// So many groups are opened by several threads, with unequal shares.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_many_groups_restarts_with_the_keys_of_each() {
+    let mut cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    for id in 2..=25 {
+        let joined = handle
+            .admin()
+            .change_shards(|it| it.join(group(id), vec![n(1)]));
+        within("a join", joined).await.unwrap();
+    }
+    settled(&handle).await;
+    drop(handle);
+    for round in ["killed", "shut down"] {
+        for number in 0..300 {
+            set(&cluster.handle(n(1)), &format!("key-{number}"), round).await;
+        }
+        match round {
+            "killed" => cluster.kill(n(1)),
+            _ => cluster.shut_down(n(1)).await,
+        }
+        cluster.start(n(1)).await;
+        let handle = cluster.handle(n(1));
+        for number in 0..300 {
+            let found = get(&handle, &format!("key-{number}")).await;
+            assert_eq!(found.as_deref(), Some(round));
+        }
+        assert_eq!(count(&handle).await, Reply::Integer(300));
+    }
+}
+
 /// `TestManyConcurrentClerkReliable5A`, and `TestProgressJoin5A`: clients that know nothing of groups don't notice that
 /// slots move all the time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
