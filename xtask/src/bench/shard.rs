@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use crate::bench::process::{Stolen, wait_until_idle};
+use crate::bench::process::{Stolen, cpu_time, wait_until_idle};
 use crate::bench::report::Table;
 use crate::bench::rows::Rows;
 use crate::bench::systems::{Programs, Running, System};
@@ -40,8 +40,14 @@ const RATES: [(&str, u64); 2] = [(MOVING, 30_000), (STAYING, 4_000)];
 /// The light load is smaller by this factor, and leaves CPU time for the migration.
 const LIGHT: u64 = 10;
 
-/// What the writers of [`RATES`] saw.
-type Seen = [Value; 2];
+/// The outcome of a load.
+#[derive(Debug, Default)]
+struct Seen {
+    /// The reports of the writers of [`RATES`].
+    writers: [Value; 2],
+    /// The CPU time of all nodes, divided by the load's duration.
+    cores: f64,
+}
 
 /// Migrations under client load.
 #[derive(Debug, Default)]
@@ -220,9 +226,14 @@ impl<'p> Cluster<'p> {
             );
             programs.load(&words.split_whitespace().collect::<Vec<_>>())
         };
+        let pids = self.running.pids();
+        let (began, cpu_before) = (Instant::now(), cpu_time(&pids));
         thread::scope(|scope| {
             let others = scope.spawn(|| write(RATES[1]));
-            Ok([write(RATES[0])?, others.join().expect("it does not panic")?])
+            let writers = [write(RATES[0])?, others.join().expect("it does not panic")?];
+            let cpu = cpu_time(&pids).saturating_sub(cpu_before);
+            let cores = cpu.div_duration_f64(began.elapsed());
+            Ok(Seen { writers, cores })
         })
     }
 

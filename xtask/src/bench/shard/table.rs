@@ -20,7 +20,7 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
     let ms = |when: fn(&Round) -> &Seen, writer: usize, key: &str| {
         let values = rounds
             .iter()
-            .filter_map(|it| when(it)[writer][key].as_f64());
+            .filter_map(|it| when(it).writers[writer][key].as_f64());
         median(values.map(|us| us / 1_000.0).collect())
     };
     let p99 = |what, writer, peer, when| {
@@ -32,7 +32,7 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
     };
     let failed = rounds
         .iter()
-        .flat_map(|it| it.loaded.seen.iter().chain(&it.light.seen))
+        .flat_map(|it| it.loaded.seen.writers.iter().chain(&it.light.seen.writers))
         .map(|it| it["errors"].as_f64());
     let others = p99("p99 of writes to other slots", 1, "no migration", |it| {
         &it.quiet
@@ -44,6 +44,8 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
     );
     let stolen = |nth: usize| median(rounds.iter().map(|it| it.stolen[nth]).collect());
     let stolen = (stolen(1), stolen(0));
+    let cores = |of: fn(&Round) -> &Seen| median(rounds.iter().map(|it| of(it).cores).collect());
+    let cores = (cores(|it| &it.loaded.seen), cores(|it| &it.quiet));
     let frozen = median(rounds.iter().map(|it| it.loaded.frozen).collect());
     let failed = row(
         "failed writes during migration, in all rounds",
@@ -67,6 +69,7 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
             "ms",
         )
         .with_at_most(50.0),
+        beside("CPU use of the nodes", cores, "cores"),
         beside(
             "CPU steal time (withheld by the machine's host)",
             stolen,
@@ -80,12 +83,20 @@ fn speeds(rounds: &[Round]) -> Vec<Row> {
     let long = middle(|it| it.long);
     let loaded = median(rounds.iter().filter_map(|it| it.loaded.rate).collect());
     let light = median(rounds.iter().filter_map(|it| it.light.rate).collect());
-    let light_p99 = rounds.iter().map(|it| it.light.seen[1]["p99_us"].as_f64());
+    let light_p99 = rounds
+        .iter()
+        .map(|it| it.light.seen.writers[1]["p99_us"].as_f64());
     let light_p99 = median(light_p99.flatten().map(|us| us / 1_000.0).collect());
+    let cost = rounds.iter().filter_map(|it| {
+        let added = it.loaded.seen.cores - it.quiet.cores;
+        Some(added * 100.0 / it.loaded.rate?)
+    });
+    let cost = median(cost.collect());
     let valkey = median(rounds.iter().filter_map(|it| it.valkey_cluster).collect());
     let what = format!("the same with values of {LONG_BYTES} B");
     vec![
         row("migration under load", loaded, "MB/s").with_at_least(25.0),
+        row("its CPU time per 100 MB, on all nodes", cost, "s"),
         row("migration under a tenth of the load", light, "MB/s"),
         row("p99 of writes to other slots then", light_p99, "ms"),
         row(
