@@ -27,15 +27,14 @@ struct Check<'h> {
     headline: &'h Headline,
     /// The measured row, which has a ratio; or why there is none.
     outcome: Result<Row, String>,
-    /// This CPU runs the kernels with which the committed ratio was measured.
-    is_comparable: bool,
 }
 
 pub(super) fn run(args: &BenchArgs) -> Result<()> {
     let path = sh::root().join("docs/benchmarks.md");
     let shown = || path.display().to_string();
     let read = || fs::read_to_string(&path).with_context(shown);
-    let headlines = summary::parse(&read()?).with_context(shown)?;
+    let mut headlines = summary::parse(&read()?).with_context(shown)?;
+    headlines.retain(|it| it.bench != Bench::Kmeans || kmeans::is_for_this_cpu(&it.what));
     let benches = select(&headlines, &args.benches)?;
     let args = &BenchArgs {
         rounds: if args.quick {
@@ -58,7 +57,6 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
     if args.update {
         let measured = checks
             .iter()
-            .filter(|it| it.is_comparable)
             .filter_map(|it| Some((it.headline, it.ratio()?)));
         let updated = measured.fold(read()?, |text, (row, ratio)| row.update(&text, ratio));
         fs::write(&path, updated).with_context(shown)?;
@@ -136,13 +134,6 @@ fn check_all<'h>(
     checks
 }
 
-fn has_avx512_vnni() -> bool {
-    #[cfg(target_arch = "x86_64")]
-    return is_x86_feature_detected!("avx512vnni");
-    #[cfg(not(target_arch = "x86_64"))]
-    false
-}
-
 impl<'h> Check<'h> {
     fn new(headline: &'h Headline, rows: &Result<Vec<Row>>) -> Self {
         let Headline { what, peer, .. } = headline;
@@ -154,11 +145,7 @@ impl<'h> Check<'h> {
             Ok(Some(row)) if row.kontiki.is_none() => Err("Kontiki has no figure".to_owned()),
             Ok(Some(_)) => Err(format!("the peer is missing: {peer}")),
         };
-        Self {
-            headline,
-            outcome,
-            is_comparable: headline.bench != Bench::Kmeans || has_avx512_vnni(),
-        }
+        Self { headline, outcome }
     }
 
     fn ratio(&self) -> Option<f64> {
@@ -171,7 +158,7 @@ impl<'h> Check<'h> {
     }
 
     fn has_dropped(&self) -> bool {
-        self.is_comparable && self.change().is_some_and(|change| change < -DROP_MAX)
+        self.change().is_some_and(|change| change < -DROP_MAX)
     }
 
     fn failure(&self) -> Option<String> {
@@ -196,7 +183,6 @@ impl<'h> Check<'h> {
         let change = self.change().map(|it| format!("{:+.0} %", it * 100.0));
         let verdict = match &change {
             None => "NOT MEASURED",
-            Some(_) if !self.is_comparable => "not compared: needs AVX-512 VNNI",
             Some(_) if self.has_dropped() => "DROPPED",
             Some(_) => "ok",
         };
@@ -254,6 +240,10 @@ mod tests {
         assert!(select(&headlines, &[]).unwrap().len() > 1);
         assert_eq!(select(&headlines, &[Bench::Kmeans]).unwrap().len(), 1);
         assert!(select(&headlines, &[Bench::Mud]).is_err());
+        let of_kmeans = headlines.iter().filter(|it| it.bench == Bench::Kmeans);
+        let (here, elsewhere): (Vec<_>, Vec<_>) =
+            of_kmeans.partition(|it| kmeans::is_for_this_cpu(&it.what));
+        assert_eq!(here.len(), elsewhere.len(), "both kinds of CPU are covered");
         for Headline { what, peer, .. } in headlines {
             let (start, peer) = (format!("| {what} |"), format!("| {peer} |"));
             let is_row = |line: &str| line.starts_with(&start) && line.contains(&peer);

@@ -30,6 +30,32 @@ const INERTIA_ERROR_MAX: f64 = 1e-4;
 /// For the estimator: its default, and many.
 const FIT_CLUSTERS: [u32; 2] = [8, 100];
 
+/// Ends the name of every row on a CPU without AVX-512 VNNI, which runs other kernels.
+const WITHOUT_VNNI: &str = ", without VNNI";
+
+const METHOD: &str = "\
+    All systems use the same `f32` points and initial centroids, tolerance 0, and\n\
+    two threads (two mapper processes for Kontiki). Inertia is compared in every\n\
+    round and agrees to 1e-4.\n\
+    \n\
+    *Iterations*: for Kontiki, the master's mean time per iteration, including all\n\
+    messages and the first iteration, which has no bounds. For the libraries,\n\
+    (T(many) - T(2)) / (many - 2) from two fits in one warm process, which\n\
+    excludes their validation and copies. *Whole command*: from input file to\n\
+    results, including process startup or Python and its imports; Kontiki also\n\
+    writes assignments and plots. *Fit*: the whole call of each estimator with its\n\
+    defaults, seeding included, in one warm process; Kontiki's inertia is at most\n\
+    1 % above scikit-learn's.\n\
+    \n\
+    The embeddings are synthetic: unit vectors around 5,000 overlapping topics,\n\
+    with a power-law spectrum. On them and on uniform points the bounds prune almost\n\
+    nothing, and [screening](internals/kmeans.md#why-it-is-fast) sets the speed. It needs\n\
+    AVX-512 VNNI, which this CPU has.";
+
+const METHOD_WITHOUT_VNNI: &str = "\
+    The method is that of [k-means](#k-means), on a CPU that has AVX2 but cannot screen with 8-bit\n\
+    integers. All distances are then computed in `f32`, as the peers compute them.";
+
 /// Points to cluster.
 struct Shape {
     name: &'static str,
@@ -126,7 +152,26 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
             bench.shape(at, shape, args, &mut rows)?;
         }
     }
-    Ok(rows)
+    Ok(name_cpu(rows))
+}
+
+/// Whether a row of this name was measured with the kernels that this CPU runs.
+pub(crate) fn is_for_this_cpu(what: &str) -> bool {
+    what.ends_with(WITHOUT_VNNI) != has_vnni()
+}
+
+fn name_cpu(mut rows: Vec<Row>) -> Vec<Row> {
+    for row in rows.iter_mut().filter(|_| !has_vnni()) {
+        row.what.push_str(WITHOUT_VNNI);
+    }
+    rows
+}
+
+fn has_vnni() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return is_x86_feature_detected!("avx512vnni");
+    #[cfg(not(target_arch = "x86_64"))]
+    false
 }
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
@@ -145,33 +190,15 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             rows.extend(bench.fit(&what, k, args)?);
         }
     }
-    let versions = bench.versions();
-    let method = format!(
-        "All systems use the same `f32` points and initial centroids, tolerance 0, and\n\
-         two threads (two mapper processes for Kontiki). Inertia is compared in every\n\
-         round and agrees to 1e-4.\n\
-         \n\
-         *Iterations*: for Kontiki, the master's mean time per iteration, including all\n\
-         messages and the first iteration, which has no bounds. For the libraries,\n\
-         (T(many) - T(2)) / (many - 2) from two fits in one warm process, which\n\
-         excludes their validation and copies. *Whole command*: from input file to\n\
-         results, including process startup or Python and its imports; Kontiki also\n\
-         writes assignments and plots. *Fit*: the whole call of each estimator with its\n\
-         defaults, seeding included, in one warm process; Kontiki's inertia is at most\n\
-         1 % above scikit-learn's.\n\
-         \n\
-         The embeddings are synthetic: unit vectors around 5,000 overlapping topics,\n\
-         with a power-law spectrum. On them and on uniform points the bounds prune almost\n\
-         nothing, and [screening](internals/kmeans.md#why-it-is-fast) sets the speed. It needs\n\
-         AVX-512 VNNI, without which these rows are slower.\n\
-         \n\
-         Peers: {versions}."
-    );
+    let (title, method) = match has_vnni() {
+        true => ("k-means", METHOD),
+        false => ("k-means without VNNI", METHOD_WITHOUT_VNNI),
+    };
     Ok(Table {
         name: "kmeans",
-        title: "k-means",
-        method,
-        rows,
+        title,
+        method: format!("{method}\n\nPeers: {}.", bench.versions()),
+        rows: name_cpu(rows),
         command: match args.shapes.join(",").as_str() {
             "" => format!("cargo xtask bench kmeans --rounds {}", args.rounds),
             some => format!(
