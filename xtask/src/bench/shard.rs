@@ -73,6 +73,8 @@ struct Round {
     /// MB a second without load, also with long values.
     short: f64,
     long: f64,
+    /// CPU seconds of all nodes per 100 MB of short records, without load.
+    cpu_seconds: f64,
     valkey_cluster: Option<f64>,
 }
 
@@ -102,7 +104,12 @@ fn measure(programs: &Programs, seconds: u64) -> Result<Round> {
     let megabytes = cluster.fill(KEYS, VALUE_BYTES)?;
     found.single = cluster.steady(seconds.div_ceil(4), 1)?;
     cluster.add_empty_group()?;
+    let cpu_before = cpu_time(&cluster.running.pids());
     found.short = megabytes / cluster.there_and_back(1)?;
+    thread::sleep(CLEAN_UP_DELAY);
+    cluster.wait_until_idle();
+    let cpu = cpu_time(&cluster.running.pids()).saturating_sub(cpu_before);
+    found.cpu_seconds = cpu.as_secs_f64() * 100.0 / (2.0 * megabytes);
     let began = Stolen::now()?;
     found.loaded = cluster.migrate_under_load(megabytes, seconds, 1)?;
     found.stolen[1] = began.percent_since()?;

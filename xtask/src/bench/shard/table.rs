@@ -87,16 +87,10 @@ fn speeds(rounds: &[Round]) -> Vec<Row> {
         .iter()
         .map(|it| it.light.seen.writers[1]["p99_us"].as_f64());
     let light_p99 = median(light_p99.flatten().map(|us| us / 1_000.0).collect());
-    let cost = rounds.iter().filter_map(|it| {
-        let added = it.loaded.seen.cores - it.quiet.cores;
-        Some(added * 100.0 / it.loaded.rate?)
-    });
-    let cost = median(cost.collect());
     let valkey = median(rounds.iter().filter_map(|it| it.valkey_cluster).collect());
     let what = format!("the same with values of {LONG_BYTES} B");
     vec![
         row("migration under load", loaded, "MB/s").with_at_least(25.0),
-        row("its CPU time per 100 MB, on all nodes", cost, "s"),
         row("migration under a tenth of the load", light, "MB/s"),
         row("p99 of writes to other slots then", light_p99, "ms"),
         row(
@@ -105,6 +99,11 @@ fn speeds(rounds: &[Round]) -> Vec<Row> {
             "MB/s",
         ),
         Row::at_most(&what, (long, valkey), "Valkey Cluster", "MB/s").with_at_least(100.0),
+        row(
+            "CPU time per 100 MB of short records, with checkpoints and compaction",
+            middle(|it| it.cpu_seconds),
+            "s",
+        ),
     ]
 }
 
