@@ -173,7 +173,7 @@ fn busy_seconds() -> f64 {
         / 100.0
 }
 
-/// Memory of this process, where the operating system tells.
+/// Resident memory of this process, if the operating system reports it.
 fn resident_mib() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -36,23 +36,23 @@ pub(crate) use dump::dump_segments;
 pub(crate) use fuzz::{fuzz_record, fuzz_segment, record_bodies};
 pub(crate) use recover::{create, recover};
 
-/// The writing end of a binary log.
+/// The writer of a binary log.
 #[derive(Debug)]
 pub(crate) struct BinaryLog {
     disk: Arc<dyn Disk>,
     identity: Identity,
-    /// What every group's log looks like once everything staged is written.
+    /// Each group's state, including staged records.
     groups: BTreeMap<GroupId, Group>,
     shared: Arc<Shared>,
     active: Active,
-    /// Where the records of the segments before the active one end.
+    /// The end offset of each closed segment's records.
     closed: BTreeMap<u64, u32>,
     pool: Pool,
     staged: Staged,
-    /// Something happened that may have freed a segment.
+    /// A segment may have become reclaimable.
     reclaim_due: bool,
     poison: Option<Arc<PoisonCause>>,
-    /// Keeps other processes out as long as it is open.
+    /// Locks out other processes while it is open.
     _lock: Option<File>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct BinaryLog {
 #[derive(Debug)]
 struct Active {
     segment: Arc<Segment>,
-    /// After the last record, and its link.
+    /// The offset after the last record, and its link.
     ending: Ending,
     /// Everything before this is durable.
     synced: u32,
@@ -68,7 +68,7 @@ struct Active {
     initialized: u32,
 }
 
-/// Whether the segment in reserve may be used.
+/// Whether the reserved segment may be used.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Reserve {
     Keep,
@@ -156,7 +156,7 @@ impl Log for BinaryLog {
     }
 }
 
-/// An operation of the operating system that failed.
+/// A failed file system operation.
 #[derive(Debug)]
 struct Failure {
     action: &'static str,
@@ -165,7 +165,7 @@ struct Failure {
 }
 
 impl Failure {
-    /// Makes one of an IO error.
+    /// Converts an I/O error.
     fn on(action: &'static str, path: PathBuf) -> impl FnOnce(io::Error) -> Self {
         move |source| Self {
             action,
@@ -189,7 +189,7 @@ impl BinaryLog {
             .map_or(Ok(()), |cause| Err(WalError::Poisoned(Arc::clone(cause))))
     }
 
-    /// Closes the log for ever.
+    /// Poisons the log permanently.
     fn poisoned(&mut self, failure: Failure) -> WalError {
         let Failure {
             action,

@@ -22,7 +22,7 @@ pub struct Checked {
     pub format: Box<str>,
     /// Bytes of all its files.
     pub bytes: u64,
-    /// Bytes of a last write that was not complete, which a start would drop.
+    /// Bytes of a torn last write, which recovery would drop.
     pub torn_bytes: u64,
     /// Each group's state.
     pub groups: Vec<CheckedGroup>,
@@ -37,20 +37,20 @@ pub struct CheckedGroup {
     pub vote: Vote,
     /// The index that its entries follow.
     pub base: LogIndex,
-    /// The last entry; the same if there is none.
+    /// The last entry; `base` if there is none.
     pub last: LogIndex,
 }
 
-/// Reads the whole log as a start would, and says what it holds.
+/// Reads the whole log as recovery would, and summarizes it.
 ///
-/// Nothing is locked or changed: all of it happens on a copy in memory, so there must be as much
-/// memory as there is log. Beside a running node the newest writes may look unfinished. `payloads`
-/// must be what a log in the text format was written with.
+/// Nothing is locked or changed: it works on a copy in memory, so the log must fit in memory. If
+/// the node is running, the newest writes may appear torn. For the text format, `payloads` must
+/// match the writer's.
 ///
 /// # Errors
 ///
-/// As [`crate::open()`]: damage is named with its file and offset. [`DumpError::Missing`] if there
-/// is no log.
+/// As [`crate::open()`]: corruption is reported with its file and offset. [`DumpError::Missing`] if
+/// there is no log.
 pub fn check(dir: &Path, payloads: Arc<dyn PayloadText>) -> Result<Checked, DumpError> {
     let Copied {
         opened,
@@ -121,7 +121,7 @@ pub fn open_copy(
     })
 }
 
-/// Copies the files of a directory and of the directories in it; how many bytes.
+/// Copies a directory's files, including those in subdirectories. Returns their size.
 fn copy_files(real: &RealDisk, copy: &MemoryDisk, dir: &str) -> Result<u64, OpenError> {
     let mut bytes = 0;
     let list = real.list(dir);

@@ -13,27 +13,26 @@ use std::sync::Arc;
 pub use memory::{CrashPlan, MemoryDisk};
 pub use real::RealDisk;
 
-/// A directory with files in it.
+/// A directory of files.
 pub trait Disk: Send + Sync + fmt::Debug {
-    /// Where it is, for messages.
+    /// The directory's path, for messages.
     fn root(&self) -> &Path;
 
-    /// The names in a directory (`""` for the root), sorted; without those that no UTF-8 string can
-    /// name.
+    /// The sorted names in a directory (`""` for the root). Omits names that are not UTF-8.
     ///
     /// # Errors
     ///
     /// The operating system's error.
     fn list(&self, dir: &str) -> io::Result<Vec<String>>;
 
-    /// Makes a directory unless it is there.
+    /// Creates a directory unless it exists.
     ///
     /// # Errors
     ///
     /// The operating system's error.
     fn create_dir(&self, dir: &str) -> io::Result<()>;
 
-    /// Makes an empty file; if there is one, it is emptied.
+    /// Creates an empty file, truncating any existing one.
     ///
     /// # Errors
     ///
@@ -122,7 +121,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn sync_data(&self) -> io::Result<()>;
 }
 
-/// Reads until `buf` is full or the file ends; how many bytes were read.
+/// Reads until `buf` is full or the file ends. Returns the number of bytes read.
 pub(crate) fn read_full_at(file: &dyn DiskFile, buf: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut filled = 0;
     while filled < buf.len() {
@@ -143,7 +142,7 @@ pub(crate) fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Puts `content` under `name` so that after a crash either the old or the new content is there.
+/// Replaces a file atomically: a crash leaves either the old or the new content.
 pub(crate) fn replace_file(
     disk: &dyn Disk,
     name: &str,

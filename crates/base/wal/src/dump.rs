@@ -15,13 +15,13 @@ use crate::text::{PayloadText, dump_groups, plain};
 /// Why a log could not be printed.
 #[derive(Debug, Error)]
 pub enum DumpError {
-    /// It could not be read.
+    /// The log could not be read.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// There is none.
+    /// There is no log.
     #[error("there is no log in {}: give the directory that holds {}", dir.display(), crate::open::IDENTITY_NAME)]
     Missing {
-        /// Where it should be.
+        /// The log's directory.
         dir: std::path::PathBuf,
     },
     /// The output failed.
@@ -29,11 +29,10 @@ pub enum DumpError {
     Output(#[from] io::Error),
 }
 
-/// Prints whose log a directory holds, its files, and every record in them.
+/// Prints a log's identity, its files, and every record in them.
 ///
-/// Nothing is locked or changed, so it works beside a running node, whose newest writes may then
-/// look unfinished. Damage is reported where it stands, and what comes after in the same file is
-/// not printed.
+/// Nothing is locked or changed, so the node may be running; its newest writes may then appear
+/// torn. Corruption is reported at its position, and the rest of that file is skipped.
 ///
 /// # Errors
 ///

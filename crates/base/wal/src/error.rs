@@ -11,8 +11,8 @@ use crate::options::Identity;
 
 /// Durable data is corrupt.
 ///
-/// The log never repairs this by itself: dropping the damaged part could forget a vote or an
-/// acknowledged write, which breaks the promises of the whole cluster.
+/// The log never repairs this by itself: dropping the corrupt part could lose a vote or an
+/// acknowledged write, which breaks the guarantees of the whole cluster.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error(
     "{} is corrupt at byte {offset}: expected {expected}, found {found}; nothing was changed. \
@@ -35,7 +35,7 @@ pub struct CorruptError {
 /// Why a log could not be opened.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// Another process has it.
+    /// Another process has the log open.
     #[error(
         "the data directory {} is in use by another process: stop that process, or choose another \
          directory",
@@ -59,7 +59,7 @@ pub enum OpenError {
         /// The log's owner.
         found: Identity,
     },
-    /// It is kept in the other format.
+    /// The log is in the other format.
     #[error(
         "the log in {} is in the {found} format, but the configuration says {expected}: set the \
          log format to {found}, or choose an empty directory",
@@ -68,12 +68,12 @@ pub enum OpenError {
     OtherFormat {
         /// The log's directory.
         dir: PathBuf,
-        /// The format asked for.
+        /// The requested format.
         expected: &'static str,
         /// The format found.
         found: Box<str>,
     },
-    /// A newer version wrote it.
+    /// A newer version wrote the log.
     #[error(
         "{} has format version {found}, this program knows versions up to {known}: use the \
          program that wrote it, or a newer one",
@@ -90,14 +90,14 @@ pub enum OpenError {
     /// An option is out of its range.
     #[error("segments of {segment_bytes} are not possible: choose between {min} and {max}")]
     SegmentBytes {
-        /// What was asked for.
+        /// The requested size.
         segment_bytes: ByteSize,
-        /// The least.
+        /// The minimum.
         min: ByteSize,
-        /// The most.
+        /// The maximum.
         max: ByteSize,
     },
-    /// Durable data is damaged.
+    /// Durable data is corrupt.
     #[error(transparent)]
     Corrupt(#[from] CorruptError),
     /// No room for the first segment.
@@ -116,7 +116,7 @@ pub enum OpenError {
     Io {
         /// The failed operation.
         action: &'static str,
-        /// On which file.
+        /// The file.
         path: PathBuf,
         /// The operating system's error.
         #[source]
@@ -124,20 +124,20 @@ pub enum OpenError {
     },
 }
 
-/// The failure after which a log accepts nothing any more.
+/// The failure that poisoned a log.
 #[derive(Debug, Error)]
 #[error("could not {action} {}", path.display())]
 pub struct PoisonCause {
     /// The operation that failed.
     pub action: &'static str,
-    /// On which file.
+    /// The file.
     pub path: PathBuf,
     /// The operating system's error.
     #[source]
     pub source: io::Error,
 }
 
-/// Why something could not be written.
+/// Why a write failed.
 #[derive(Clone, Debug, Error)]
 pub enum WalError {
     /// A write or an fsync failed, now or earlier. The log stays closed until a restart has read
@@ -169,12 +169,12 @@ pub enum WalError {
     Gap {
         /// The group.
         group: GroupId,
-        /// The index that would have been right, or the highest that would have been.
+        /// The expected index, or the highest acceptable one.
         expected: LogIndex,
-        /// The index that came.
+        /// The actual index.
         found: LogIndex,
     },
-    /// One append is larger than a record can be. Nothing was written.
+    /// One append exceeds the maximum record size. Nothing was written.
     #[error("an append of {bytes} for {group} exceeds the largest record, {bytes_max}")]
     TooLarge {
         /// The group.
@@ -189,32 +189,32 @@ pub enum WalError {
 /// Why entries could not be read.
 #[derive(Debug, Error)]
 pub enum ReadError {
-    /// They were compacted away: a snapshot has them.
+    /// The entries were compacted; a snapshot covers them.
     #[error("entries of {group} through {base} are compacted")]
     Compacted {
         /// The group.
         group: GroupId,
-        /// The last index that is gone.
+        /// The last compacted index.
         base: LogIndex,
     },
-    /// They are not in the log (yet).
+    /// The entries are not in the log, or not yet.
     #[error("{group} has entries {first} to {last}, not {from} to {to}")]
     OutOfRange {
         /// The group.
         group: GroupId,
-        /// The first index that was asked for.
+        /// The first requested index.
         from: LogIndex,
-        /// The last index that was asked for.
+        /// The last requested index.
         to: LogIndex,
-        /// The first index there is.
+        /// The log's first index.
         first: LogIndex,
-        /// The last index there is.
+        /// The log's last index.
         last: LogIndex,
     },
     /// The log is corrupt.
     #[error(transparent)]
     Corrupt(#[from] CorruptError),
-    /// The operating system refused.
+    /// An I/O error.
     #[error("could not read {}", path.display())]
     Io {
         /// The file.

@@ -12,11 +12,11 @@ use crate::log::{Append, Base, LogEntry, Opened, Vote};
 use crate::open::open_on;
 use crate::options::{Format, Identity, Options};
 
-/// Recovers a log made of these bytes and checks that it either opens to something that can be read
-/// back in full, and again after another start, or is refused.
+/// Recovers a log built from these bytes. Checks that it is either rejected or fully readable, also
+/// after a second open.
 ///
-/// The first byte says what the rest is: all records of a segment, the body of one record with
-/// right checksums, a text log, or its metadata.
+/// The first byte selects what the rest is: all records of a segment, the body of one record with
+/// valid checksums, a text log, or its metadata.
 ///
 /// # Panics
 ///
@@ -27,7 +27,7 @@ pub fn fuzz_recover(bytes: &[u8]) {
     }
 }
 
-/// What was recovered, unless it was refused.
+/// The recovered groups; `None` if the log was rejected.
 fn recover(what: u8, content: &[u8]) -> Option<Groups> {
     let disk = MemoryDisk::new();
     let options = options(what % 4 < 2);
@@ -73,7 +73,7 @@ fn options(binary: bool) -> Options {
     options
 }
 
-/// Good input for [`fuzz_recover`].
+/// Valid seed inputs for [`fuzz_recover`].
 ///
 /// # Panics
 ///

@@ -10,12 +10,12 @@ use stdx::{GroupId, LogIndex, NodeId, Term};
 use crate::error::{ReadError, WalError};
 use crate::options::Identity;
 
-/// One entry of a group's log. The payload and its kind mean nothing to this crate.
+/// One entry of a group's log. The payload and its kind are opaque to this crate.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LogEntry {
     /// Position in the group's log; the first is 1.
     pub index: LogIndex,
-    /// The term of the leader that made it.
+    /// The term of the leader that created it.
     pub term: Term,
     /// The payload's kind, defined by the owner (no-op, membership, data, ...).
     pub kind: u8,
@@ -37,7 +37,7 @@ pub struct Vote {
 pub struct Base {
     /// The last position that is no longer in the log.
     pub index: LogIndex,
-    /// The term of the entry that stood there.
+    /// The term of that entry.
     pub term: Term,
     /// The owner's opaque data: the membership at that position.
     pub data: Bytes,
@@ -56,9 +56,8 @@ pub struct Append<'a> {
     /// Consecutive entries. If the first one's index is not past the end of the log, the old
     /// entries from there on are dropped.
     pub entries: &'a [LogEntry],
-    /// A new base, when a snapshot was installed. What lies behind it in the log stays only if the
-    /// log holds an entry with this index and this term (Raft paper, section 7); otherwise the
-    /// whole log is dropped.
+    /// A new base, when a snapshot was installed. Later entries are kept only if the log holds an
+    /// entry with this index and term (Raft paper, section 7); otherwise the whole log is dropped.
     pub base: Option<Base>,
 }
 
@@ -92,12 +91,12 @@ impl<'a> Append<'a> {
 /// loop {
 ///     log.append(&everything_that_all_groups_want_written)?;   // one write
 ///     log.sync()?;                                             // one fdatasync
-///     // now, and not before, tell the groups that it is durable
+///     // only now notify the groups that it is durable
 /// }
 /// ```
 ///
-/// After an error that says so ([`WalError::Poisoned`]) every later call fails with the same
-/// error: what is on the disk is then only known after a restart.
+/// After [`WalError::Poisoned`], every later call fails with the same error: the state of the disk
+/// is unknown until a restart.
 pub trait Log: Send + fmt::Debug {
     /// Writes a batch to the operating system, in order. Nothing is durable before [`Log::sync`].
     ///
@@ -174,23 +173,23 @@ pub trait Log: Send + fmt::Debug {
 /// The treatment of spare segment files in [`Log::give_back`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Spares {
-    /// As many stay as were needed lately.
+    /// Keep as many as were needed recently.
     Keep,
-    /// One stays: the disk is full, or all data was removed.
+    /// Keep one: the disk is full, or all data was removed.
     Drop,
 }
 
 /// Reads entries while the log is being written.
 pub trait LogReader: Send + Sync + fmt::Debug {
-    /// The entries `from..=to` of a group, about as many as fit `bytes_max` bytes with everything
-    /// around their payloads: never more payload than that unless the first entry alone is larger,
-    /// and always at least one entry. They may be not yet durable.
+    /// Reads the entries `from..=to` of a group, up to about `bytes_max` bytes including framing.
+    ///
+    /// Returns at least one entry. The payloads exceed the limit only if the first alone does. The
+    /// entries may not be durable yet.
     ///
     /// # Errors
     ///
-    /// [`ReadError::Compacted`] if `from` is not in the log any more, [`ReadError::OutOfRange`] if
-    /// `to` is not yet in it or `from > to`, [`ReadError::Corrupt`] if what was read back is not
-    /// what was written.
+    /// [`ReadError::Compacted`] if `from` is no longer in the log, [`ReadError::OutOfRange`] if
+    /// `to` is not yet in it or `from > to`, [`ReadError::Corrupt`] if the data read is corrupt.
     fn entries(
         &self,
         group: GroupId,
@@ -203,9 +202,9 @@ pub trait LogReader: Send + Sync + fmt::Debug {
 /// A log's disk usage.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Usage {
-    /// Bytes of records and lines that are still kept.
+    /// Bytes of retained records and lines.
     pub bytes: u64,
-    /// Bytes that the files take, including what is allocated ahead.
+    /// The size of the files, including preallocated space.
     pub allocated_bytes: u64,
     /// Files that hold the log.
     pub segments: u64,
@@ -228,12 +227,12 @@ pub struct Recovered {
     pub special: Vec<LogEntry>,
 }
 
-/// An open log and what it held.
+/// An open log and its recovered state.
 #[derive(Debug)]
 pub struct Opened {
     /// The log, ready for appends.
     pub log: Box<dyn Log>,
-    /// Every group that has anything in it.
+    /// Every group that has any state.
     pub groups: BTreeMap<GroupId, Recovered>,
     /// The log's owner.
     pub identity: Identity,

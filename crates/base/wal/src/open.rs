@@ -15,18 +15,18 @@ use crate::log::Opened;
 use crate::options::{Format, Identity, Options};
 use crate::text;
 
-/// The file that says whose log a directory holds.
+/// The file that identifies a log's owner.
 pub(crate) const IDENTITY_NAME: &str = "identity.txt";
 /// The file that is locked while a log is open.
 const LOCK_NAME: &str = "lock";
 /// The version of the identity file.
 const VERSION: u32 = 1;
 
-/// Opens the log in a directory, which is made if it isn't there, and recovers what it holds.
+/// Opens and recovers the log in a directory, which is created if missing.
 ///
 /// # Errors
 ///
-/// See [`OpenError`]. Nothing in the directory is changed when it is damaged.
+/// See [`OpenError`]. A corrupt directory is left unchanged.
 #[expect(
     clippy::needless_pass_by_value,
     reason = "the options are made for one call"
@@ -95,7 +95,7 @@ fn open_locked(
     }
 }
 
-/// Whose log a directory holds; `None` if there is none.
+/// The owner of the log in a directory; `None` if there is no log.
 ///
 /// # Errors
 ///
@@ -125,7 +125,7 @@ fn look(dir: &Path) -> Result<Option<IdentityFile>, OpenError> {
     read_identity(&disk)
 }
 
-/// What an identity file says.
+/// The contents of an identity file.
 #[derive(Debug)]
 pub(crate) struct IdentityFile {
     pub(crate) identity: Identity,
@@ -205,7 +205,7 @@ pub(crate) fn read_identity(disk: &dyn Disk) -> Result<Option<IdentityFile>, Ope
     Ok(Some(parse_identity(text).ok_or_else(corrupt)?))
 }
 
-/// The part of a text before its line with the checksum, if that is right.
+/// The text before the checksum line, if the checksum is valid.
 pub(crate) fn checked_text(content: &[u8]) -> Option<&str> {
     const LINE_BYTES: usize = "checksum 01234567\n".len();
     let text = str::from_utf8(content).ok()?;

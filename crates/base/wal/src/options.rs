@@ -7,11 +7,11 @@ use stdx::{ByteSize, NodeId};
 
 use crate::text::{EscapedText, PayloadText};
 
-/// The log's owner. It is written into the directory once and compared at every start, so that a
-/// node can't come up with the data of another one.
+/// The log's owner. It is stored in the directory once and checked at every start, so that a node
+/// cannot start with another node's data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Identity {
-    /// The cluster: a number drawn at random when the cluster is made.
+    /// The cluster's id, chosen at random when the cluster is created.
     pub cluster: u64,
     /// The node.
     pub node: NodeId,
@@ -29,8 +29,8 @@ pub enum Format {
     /// Segments of checksummed binary records: fast.
     #[default]
     Binary,
-    /// A directory per group with files that a person can read: slow, for small logs. The value
-    /// says how payloads look.
+    /// A directory of human-readable files per group: slow, for small logs. The value renders the
+    /// payloads.
     Text(Arc<dyn PayloadText>),
 }
 
@@ -41,7 +41,7 @@ impl Format {
         Self::Text(Arc::new(EscapedText))
     }
 
-    /// The word for it in the identity file and in messages.
+    /// The format's name in the identity file and in messages.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -63,9 +63,9 @@ pub struct Options {
     /// Size of a segment of the binary format. At least [`crate::limits::SEGMENT_BYTES_MIN`].
     /// Segments made earlier with another size are kept.
     pub segment_bytes: ByteSize,
-    /// Emptied segments kept for later, at most. Fewer are kept if fewer were needed lately.
+    /// The maximum number of segments kept for reuse. Fewer are kept if fewer were needed recently.
     pub spare_segments_max: usize,
-    /// Kinds of entries to hand back with their payload at start ([`crate::Recovered::special`]).
+    /// Kinds of entries that recovery returns with their payload ([`crate::Recovered::special`]).
     pub special_kinds: Vec<u8>,
 }
 

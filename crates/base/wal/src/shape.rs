@@ -4,19 +4,19 @@ use stdx::{LogIndex, Term};
 
 use crate::log::LogEntry;
 
-/// What a new base does to the entries behind it.
+/// The effect of a new base on the entries after it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum BaseRule {
-    /// They stay.
+    /// They are kept.
     Keep,
-    /// They go: the log continues from the base.
+    /// They are dropped: the log continues from the base.
     Reset,
 }
 
-/// The extent and the terms of one group's log.
+/// The index range and the terms of one group's log.
 ///
-/// While a log is replayed, entries may be known before the base that they stand on, because the
-/// segment with the older ones is gone: then `first` is not `base + 1`. Once open, it is.
+/// During replay, entries may be seen before their base, because the segment with the older ones
+/// was reclaimed. Then `first` is not `base + 1`; once the log is open, it is.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Shape {
     base: LogIndex,
@@ -60,7 +60,7 @@ impl Shape {
         self.last < self.first
     }
 
-    /// True if the entries follow on the base without a gap.
+    /// Whether the entries follow the base without a gap.
     pub(crate) fn is_complete(&self) -> bool {
         self.first == self.base.next()
     }
@@ -77,7 +77,7 @@ impl Shape {
         run.checked_sub(1).map(|run| self.terms[run].1)
     }
 
-    /// What installing a snapshot that ends at this entry does (Raft paper, section 7).
+    /// The effect of installing a snapshot that ends at this entry (Raft paper, section 7).
     pub(crate) fn base_rule(&self, index: LogIndex, term: Term) -> BaseRule {
         if self.term_at(index) == Some(term) {
             BaseRule::Keep
@@ -103,8 +103,8 @@ impl Shape {
         Ok(())
     }
 
-    /// Takes in one entry. If it isn't the next one, it replaces what stood there and after; if
-    /// there is a gap before it, everything before it is forgotten.
+    /// Adds one entry. An existing index replaces that entry and all later ones; an index after a
+    /// gap drops all earlier ones.
     pub(crate) fn push(&mut self, index: LogIndex, term: Term) {
         if index != self.last.next() || self.is_empty() {
             self.cut(index);

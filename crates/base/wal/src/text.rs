@@ -32,7 +32,7 @@ use crate::shape::{BaseRule, Shape};
 use group::{Group, LogFile, create_group, log_name, remove_group};
 use reader::{Shared, TextReader};
 
-/// The writing end of a log in the text format.
+/// The writer of a log in the text format.
 #[derive(Debug)]
 pub(crate) struct TextLog {
     disk: Arc<dyn Disk>,
@@ -40,7 +40,7 @@ pub(crate) struct TextLog {
     groups: BTreeMap<GroupId, Group>,
     shared: Arc<Shared>,
     poison: Option<Arc<PoisonCause>>,
-    /// Keeps other processes out as long as it is open.
+    /// Locks out other processes while it is open.
     _lock: Option<File>,
 }
 
@@ -83,7 +83,7 @@ impl TextLog {
         WalError::Poisoned(cause)
     }
 
-    /// Checks a whole batch before anything of it is written.
+    /// Validates a whole batch before any of it is written.
     fn check(&self, batch: &[Append<'_>]) -> Result<(), WalError> {
         let mut shapes: BTreeMap<GroupId, Shape> = BTreeMap::new();
         for append in batch {

@@ -36,7 +36,7 @@ impl<R: Read> Contents<R> {
         &self.about
     }
 
-    /// The revision that it shows.
+    /// The snapshot's revision.
     pub const fn revision(&self) -> u64 {
         self.snapshot.index().get()
     }

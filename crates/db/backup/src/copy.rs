@@ -12,7 +12,7 @@ use crate::writer::Writer;
 /// A summary of a backup that was written.
 #[derive(Clone, Copy, Debug)]
 pub struct Copied {
-    /// The revision that it shows.
+    /// The snapshot's revision.
     pub revision: u64,
     /// The number of records, including saved replies and other hidden records.
     pub records: u64,
@@ -85,7 +85,7 @@ struct Tee<'a> {
     pieces: &'a mut (dyn Iterator<Item = io::Result<Bytes>> + 'a),
     piece: Bytes,
     plain_bytes: u64,
-    /// A node may be on the same machine.
+    /// Yields the CPU to a node on the same machine.
     yielder: Yielder,
     writer: Writer<&'a mut (dyn Write + 'a)>,
 }

@@ -10,7 +10,7 @@ pub enum BackupError {
     /// The file is not a backup.
     #[error("this is no backup: it doesn't begin with \"kontiki backup\"")]
     Foreign,
-    /// A newer release made it.
+    /// A newer release wrote the file.
     #[error("the backup has format {found}, and this release reads up to {known}: use a newer one")]
     Newer {
         /// Its version.
@@ -18,10 +18,10 @@ pub enum BackupError {
         /// The newest version that can be read.
         known: u32,
     },
-    /// Its end is missing.
+    /// The file is truncated.
     #[error("the backup is truncated: it ends at byte {at}, and more should follow")]
     Cut {
-        /// How long it is.
+        /// Its length.
         at: u64,
     },
     /// The file is corrupt.
@@ -32,12 +32,12 @@ pub enum BackupError {
         /// A description of the corruption.
         what: Box<str>,
     },
-    /// It could not be read.
+    /// An I/O error.
     #[error("the backup can't be read at byte {at}")]
     Read {
-        /// Where.
+        /// The offset in the file.
         at: u64,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -49,8 +49,8 @@ impl BackupError {
         Self::Damaged { at, what }
     }
 
-    /// What a snapshot's reader found, or was told by the reader of the file. `at`: the block that it
-    /// is in.
+    /// Converts an error of the snapshot reader, which may wrap one of the file reader. `at` is the
+    /// block's offset.
     pub(crate) fn of_snapshot(error: EngineError, at: u64) -> Self {
         match error {
             EngineError::SnapshotRead(error) => Self::of_io(error, at),

@@ -1,15 +1,15 @@
 //! Format definitions shared by the reader and the writer.
 
-/// What every backup begins with; the version and a line feed follow.
+/// The magic prefix of every backup; the version and a line feed follow.
 pub(crate) const MAGIC: &[u8] = b"kontiki backup ";
 /// The version of the format.
 pub(crate) const VERSION: u32 = 1;
-/// The most digits that are taken for a version.
+/// The maximum number of digits in a version.
 pub(crate) const VERSION_DIGITS_MAX: usize = 9;
 
-/// What a block holds before it is compressed, at most.
+/// The maximum uncompressed size of a block.
 pub(crate) const BLOCK_BYTES_MAX: usize = 1 << 20;
-/// What stands before a block.
+/// The size of a block header.
 pub(crate) const HEADER_BYTES: usize = 16;
 
 pub(crate) const ABOUT: u8 = 1;
@@ -17,7 +17,7 @@ pub(crate) const PLAIN: u8 = 2;
 pub(crate) const LZ4: u8 = 3;
 pub(crate) const END: u8 = 4;
 
-/// What stands before a block, without its checksum.
+/// A block header, without its checksum.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Header {
     pub(crate) kind: u8,
@@ -34,7 +34,7 @@ impl Header {
         bytes
     }
 
-    /// The checksum of the block, given the one before.
+    /// The block's checksum, seeded with the previous one.
     pub(crate) fn checksum(self, before: u32, stored: &[u8]) -> u32 {
         crc32c::crc32c_append(crc32c::crc32c_append(before, &self.encode()), stored)
     }

@@ -16,11 +16,11 @@ pub struct Reader<R> {
     source: Counted<R>,
     about: About,
     checksum: u32,
-    /// Where the present block begins.
+    /// The offset of the current block.
     block_at: u64,
     stored: Vec<u8>,
     plain: Vec<u8>,
-    /// Bytes of `plain` that were handed out.
+    /// Bytes of `plain` already consumed.
     taken: usize,
     plain_bytes: u64,
     is_over: bool,
@@ -64,7 +64,7 @@ impl<R: Read> Reader<R> {
         self.source.at
     }
 
-    /// Where the block begins that was read last.
+    /// The offset of the last block read.
     pub(crate) const fn block_at(&self) -> u64 {
         self.block_at
     }
@@ -101,7 +101,7 @@ impl<R: Read> Reader<R> {
         Ok(header)
     }
 
-    /// Reads blocks until there is something to hand out, or all is over.
+    /// Reads blocks until data is available or the file ends.
     fn refill(&mut self) -> Result<(), BackupError> {
         self.taken = 0;
         self.plain.clear();
@@ -145,7 +145,7 @@ impl<R: Read> Read for Reader<R> {
     }
 }
 
-/// Reads the first line; its checksum.
+/// Reads the first line and returns its checksum.
 fn read_line<R: Read>(source: &mut Counted<R>) -> Result<u32, BackupError> {
     let mut line = vec![0; MAGIC.len()];
     match source.fill(&mut line) {
@@ -180,7 +180,7 @@ fn read_line<R: Read>(source: &mut Counted<R>) -> Result<u32, BackupError> {
     }
 }
 
-/// A source, and how far it was read.
+/// A reader that counts the bytes read.
 #[derive(Debug)]
 struct Counted<R> {
     source: R,

@@ -9,8 +9,8 @@ use crate::format::{ABOUT, END, Header, LZ4, MAGIC, PLAIN, VERSION};
 /// one.
 const BLOCK_BYTES: usize = 256 << 10;
 
-/// Blocks that aren't compressed after one that didn't become smaller by an eighth: what can't be
-/// compressed costs next to nothing then.
+/// Blocks stored uncompressed after one that shrank by less than an eighth, so that incompressible
+/// data costs almost no CPU time.
 const PLAIN_BLOCKS: u32 = 15;
 
 /// Encodes the bytes of a snapshot as a backup file.
@@ -20,7 +20,7 @@ pub struct Writer<W> {
     plain: Vec<u8>,
     packed: Vec<u8>,
     checksum: u32,
-    /// Of all blocks so far.
+    /// The uncompressed size of all blocks so far.
     plain_bytes: u64,
     file_bytes: u64,
     /// Blocks until the next attempt to compress one.

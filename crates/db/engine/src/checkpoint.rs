@@ -1,15 +1,13 @@
-//! Checkpoints: from memory to disk while entries go on being applied.
+//! Checkpoints: write changes from memory to disk while entries continue to be applied.
 //!
-//! The cut is one instant between two entries. What changed before it is then copied
-//! out slot by slot, a few hundred entries at a time under the lock, sorted, and
-//! streamed into one atomic change of the disk. Old images (see `store`) stand in for
-//! entries that were changed again meanwhile, so the change is exactly the state at
-//! the cut.
+//! The *cut* is an instant between two entries. Records changed before it are copied out slot by
+//! slot, a few hundred at a time under the lock, then sorted and streamed into one atomic update of
+//! the disk. Old images (see `store`) stand in for records that have changed again since, so the
+//! update is exactly the state at the cut.
 //!
-//! A disk without room for it undoes the checkpoint: the log still holds everything, so
-//! the engine goes on as if none had been begun. What the LSM leaves behind when that
-//! happens (half a table, or a compaction that gave up) goes away when it is
-//! opened again, which the next checkpoint does first.
+//! On a full disk the checkpoint is rolled back: the log still holds everything, so the engine
+//! continues as if none had started. Files that the LSM leaves behind (a partial table, an aborted
+//! compaction) are removed when it is reopened, which the next checkpoint does first.
 
 use std::sync::Arc;
 
@@ -28,25 +26,25 @@ use crate::store::{Changed, ChangedList, Checkpoint};
 use crate::summary::Summary;
 use crate::yielder::Yielder;
 
-/// Entries copied out under one hold of the lock: some tens of microseconds.
+/// Entries copied per lock acquisition: some tens of microseconds.
 const CHUNK: usize = 256;
 
-/// A checkpoint makes no more pauses when one of so many parts of what may change has changed since its cut. It is slower than the
-/// changes then, and near the limit nothing more is written until it ends.
+/// A checkpoint stops pausing once the changes since its cut reach this fraction of the dirty
+/// limit. It is then falling behind, and near the limit writes stall until it ends.
 const HURRY_PART: u64 = 8;
 
-/// What a checkpoint takes on disk besides what has changed, at most: blocks, filters, a
-/// version of the LSM's manifest.
+/// An upper bound on a checkpoint's disk overhead: blocks, filters, and a version of the LSM's
+/// manifest.
 const ROOM_LEAST: u64 = 1 << 20;
 
-/// What a checkpoint has to write.
+/// The data that a checkpoint must write.
 #[derive(Debug)]
 pub(crate) struct Cut<C = Vec<Changed>> {
     changed: C,
     saved: Saved,
     summary: Vec<u8>,
     index_changes: IndexChanges,
-    /// What is on disk counts for nothing: a new generation begins.
+    /// The disk's contents are obsolete: a new generation begins.
     replaces_disk: bool,
     disk: Arc<Disk>,
 }
@@ -71,7 +69,7 @@ impl Cut<ChangedList> {
         }
     }
 
-    /// For this the state isn't needed any more.
+    /// Sorts the changes by slot, which needs no access to the state.
     pub(crate) fn sorted(self) -> Cut {
         Cut {
             changed: sorted_by_slot(self.changed),
@@ -103,7 +101,7 @@ impl FjallEngine {
         }
     }
 
-    /// Writes what was cut. False if a `Clear` overtook it: what it was to write is gone.
+    /// Writes a cut. Returns false if a `Clear` has made it obsolete.
     pub(crate) fn write_down(
         &self,
         state: &mut CheckpointState,
@@ -128,12 +126,12 @@ impl FjallEngine {
         Ok(is_written)
     }
 
-    /// Has the checkpoint that follows write everything into a new generation if the disk holds many
-    /// outdated records.
+    /// Makes the next checkpoint rewrite everything into a new generation if the disk holds many
+    /// obsolete records.
     ///
-    /// The LSM merges only now and then, and keeps what it merged until the next time: data that is
-    /// changed over and over takes its size more than ten times. To write little data once more costs
-    /// less than that merging.
+    /// The LSM compacts only occasionally, and keeps the inputs until the next compaction, so
+    /// frequently overwritten data has more than tenfold space amplification. Rewriting a small
+    /// data set costs less than that compaction.
     fn renew(&self) {
         let live = self.state.read();
         let store = &live.store;
@@ -157,7 +155,7 @@ impl FjallEngine {
         store.replaces_disk |= store.complete;
     }
 
-    /// Refuses to begin what there is no room for.
+    /// Fails early if the disk lacks the space.
     pub(crate) fn check_room(&self, bytes: u64) -> Result<(), EngineError> {
         let wanted = bytes + bytes / 8 + ROOM_LEAST;
         // If it can't be found out, writing will tell.
@@ -170,7 +168,8 @@ impl FjallEngine {
         })
     }
 
-    /// Writes a checkpoint, and notes its tombstones; returns where it is, or `None` if a `Clear` overtook it.
+    /// Writes a checkpoint and collects its tombstones. Returns the generation written to, or
+    /// `None` if a `Clear` has made the checkpoint obsolete.
     fn write(
         &self,
         cut: &Cut,
@@ -191,7 +190,7 @@ impl FjallEngine {
         Ok(Some(target))
     }
 
-    /// As if the checkpoint had not been begun.
+    /// Rolls back a checkpoint.
     fn undo(&self, cut: &Cut) {
         for chunk in cut.changed.chunks(CHUNK) {
             self.state.write().store.take_back(chunk);
@@ -219,7 +218,7 @@ impl FjallEngine {
         Some(cut.sorted())
     }
 
-    /// Writes all that was pending at the cut; `None` if a `Clear` overtook it.
+    /// Writes everything that was pending at the cut; `None` if a `Clear` has made it obsolete.
     fn write_cut(
         &self,
         cut: &Cut,
@@ -277,7 +276,7 @@ impl FjallEngine {
         Ok(Some(cut.saved.clone()))
     }
 
-    /// Ends a checkpoint, on a new disk if it made one.
+    /// Ends a checkpoint, and switches to its generation if that is new.
     fn end(&self, target: Option<Arc<Disk>>, tombstones: &[Changed]) {
         let mut live = self.state.write();
         live.store.end_checkpoint();

@@ -21,9 +21,9 @@ pub(crate) struct Compactor(Arc<Shared>);
 type Compact = Box<dyn Fn() -> bool + Send>;
 
 struct Shared {
-    /// Locked during a compaction. `None` once there are to be no more.
+    /// Locked during a compaction. `None` once compaction has stopped for good.
     compact: Mutex<Option<Compact>>,
-    /// Compactions that have not ended. The pool has a task while there are any.
+    /// Unfinished compactions. The pool has a task while there are any.
     requests: AtomicUsize,
     is_cancelled: AtomicBool,
     has_failed: AtomicBool,

@@ -8,8 +8,8 @@ use crate::entry::Entry;
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
     bytes: Vec<u8>,
-    /// Where in `bytes` each begins, where its stored value begins, where it ends, and
-    /// whether there is a stored value.
+    /// For each entry, the offsets in `bytes` of its start, its stored value and its end, and
+    /// whether it has a stored value.
     parts: Vec<(usize, usize, usize, bool)>,
 }
 
@@ -28,7 +28,7 @@ impl Copies {
             .push((start, middle, self.bytes.len(), !entry.is_tombstone()));
     }
 
-    /// Makes room for entries that are about to be pushed.
+    /// Reserves capacity for more entries.
     pub(crate) fn reserve(&mut self, entries: usize, bytes: usize) {
         self.parts.reserve(entries);
         self.bytes.reserve(bytes);
@@ -53,13 +53,13 @@ impl Copies {
         self.sort_part(0..self.parts.len());
     }
 
-    /// Sorts the entries of one slot among those of others.
+    /// Sorts the range of entries that belongs to one slot.
     pub(crate) fn sort_part(&mut self, part: Range<usize>) {
         let bytes = &self.bytes;
         self.parts[part].sort_unstable_by_key(|&(start, middle, ..)| &bytes[start..middle]);
     }
 
-    /// Keys and what is stored for them; `None` for a tombstone.
+    /// Keys and their stored values; `None` for a tombstone.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.parts.iter().map(|&(start, middle, end, exists)| {
             (

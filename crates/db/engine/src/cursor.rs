@@ -1,8 +1,8 @@
-//! The order of `SCAN`, and integer cursors that say where it is.
+//! The iteration order of `SCAN`, and its integer cursors.
 //!
-//! Slots in order; within a slot, keys in the order of 49 bits of their hash. That order
-//! depends on nothing but the keys, so a cursor stays good while tables grow, after a
-//! restart, on another replica. A step never stops between two keys of equal hash.
+//! Slots are visited in order, and the keys within a slot in the order of 49 bits of their hash.
+//! That order depends only on the keys, so a cursor stays valid while tables grow, after a restart,
+//! and on another replica. A step never stops between two keys of equal hash.
 
 use std::hash::{BuildHasher, Hasher};
 
@@ -13,7 +13,7 @@ use kv_core::SLOT_COUNT;
 /// for clients that read cursors as signed.
 pub(crate) const ORDER_BITS: u32 = kv_core::slot::CURSOR_ORDER_BITS;
 
-/// The seed of the hash. A constant: cursors travel between replicas.
+/// The hash seed. It is constant because cursors must be valid on every replica.
 const SEED: u64 = 0x6b6f_6e74_696b_6931;
 
 /// The hash of a key, for tables and for the order of `SCAN`.
@@ -24,24 +24,24 @@ pub(crate) fn hash_key(key: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// The part of a hash that orders `SCAN`. Not its seven highest bits: hash tables use
-/// those to tell entries of a group apart, and parts of a slot share the order's first.
+/// The part of a hash that orders `SCAN`. It excludes the top seven bits: hash tables use those as
+/// tags, and all entries in one part of a slot share the order's leading bits.
 #[inline]
 pub(crate) const fn order_of(hash: u64) -> u64 {
     (hash << 7) >> (64 - ORDER_BITS)
 }
 
-/// Where an iteration goes on.
+/// The position at which an iteration resumes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Position {
     /// The slot.
     pub(crate) slot: u16,
-    /// The first order in it that has not been seen.
+    /// The first order in the slot that has not been visited.
     pub(crate) order: u64,
 }
 
 impl Position {
-    /// The position that a client's cursor names; `None` if there is no such slot.
+    /// Decodes a client's cursor; `None` if there is no such slot.
     pub(crate) fn from_cursor(cursor: u64) -> Option<Self> {
         let slot = u16::try_from(cursor >> ORDER_BITS)
             .ok()
@@ -64,8 +64,8 @@ impl Position {
     }
 }
 
-/// Keeps of a slot's keys those of one step: about `count` from `from` on, in order, and
-/// where to go on in the slot if any are left.
+/// Selects the keys of one step: about the first `count`, in order. Also returns the order at which
+/// to resume if any are left.
 pub(crate) fn take_step<K>(mut keys: Vec<(u64, K)>, count: usize) -> (Vec<K>, Option<u64>) {
     keys.sort_unstable_by_key(|&(order, _)| order);
     let count = count.max(1);

@@ -17,10 +17,10 @@ const CHUNK: usize = 2_048;
 /// Entries of the index that are written between two reads of the clock.
 const YIELD_PERIOD: usize = 64;
 
-/// A point of the cluster's time, and the key that expires then.
+/// A cluster time, and the key that expires then.
 pub(crate) type Deadline = (u64, Box<[u8]>);
 
-/// Deadlines to add to the index (`true`) or to delete from it. Of equal ones the last counts.
+/// Deadlines to add to the index (`true`) or to delete from it. Among duplicates the last wins.
 pub(crate) type IndexChanges = Vec<(Deadline, bool)>;
 
 /// The epoch of deadlines that come from disk.
@@ -29,10 +29,11 @@ const STORED: u32 = 0;
 /// The deadlines of a store.
 #[derive(Debug)]
 pub(crate) struct Deadlines {
-    /// Each with the epoch that added it. One that goes in the same epoch never reaches the index.
+    /// Each with the epoch that added it. One that is removed in the same epoch never reaches the
+    /// index.
     known: BTreeMap<Deadline, u32>,
     epoch: u32,
-    /// Known or not.
+    /// The number of deadlines, loaded or not.
     count: u64,
     changes: IndexChanges,
     unread: Option<Unread>,
@@ -54,7 +55,7 @@ pub(crate) struct Chunk {
 }
 
 impl Deadlines {
-    /// So many deadlines that are only in the index, none of them before `earliest_ms`.
+    /// `count` deadlines that are only in the index, none of them before `earliest_ms`.
     pub(crate) fn unread(count: u64, earliest_ms: u64) -> Self {
         let unread = (count > 0).then(|| Unread {
             from: (earliest_ms, Box::default()),
@@ -94,7 +95,7 @@ impl Deadlines {
         self.count
     }
 
-    /// No deadline is earlier. It is the first one once the index is read.
+    /// A lower bound on all deadlines, which is exact once the index is read.
     pub(crate) fn earliest_ms(&self) -> Option<u64> {
         let known = self.known.first_key_value().map(|(it, _)| it);
         let both = known.into_iter().chain(self.unread_from());
@@ -112,7 +113,7 @@ impl Deadlines {
         self.unread_from().is_none_or(|from| from.0 > time_ms)
     }
 
-    /// The keys of the known deadlines.
+    /// The keys of the loaded deadlines.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.known.keys().map(|(_, key)| &**key)
     }
@@ -139,13 +140,13 @@ impl Deadlines {
         core::mem::take(&mut self.changes)
     }
 
-    /// Takes back the changes of a checkpoint that failed.
+    /// Restores the changes of a failed checkpoint.
     pub(crate) fn take_back(&mut self, mut changes: IndexChanges) {
         changes.append(&mut self.changes);
         self.changes = changes;
     }
 
-    /// Where the index has to be read next.
+    /// The position at which reading the index resumes.
     pub(crate) fn unread_from(&self) -> Option<&Deadline> {
         self.unread.as_ref().map(|unread| &unread.from)
     }

@@ -1,19 +1,17 @@
-//! The disk half: an LSM in a directory of its own, and which directory counts.
+//! On-disk storage: one LSM per generation, and the pointer to the current generation.
 //!
 //! ```text
-//! DIR/CURRENT           "kontiki-engine 1 generation 7\n": the format and what counts
+//! DIR/CURRENT           "kontiki-engine 1 generation 7\n": the format and the live generation
 //! DIR/generation-7/     a fjall database with one keyspace, "records"
 //! ```
 //!
-//! Everything that replaces all records (installing a snapshot, the first checkpoint
-//! after a `Clear`) writes a new generation beside the old one and then replaces
-//! `CURRENT` by an fsynced rename. Whatever else a crash leaves behind is deleted at
-//! the next start.
+//! An operation that replaces all records (installing a snapshot, the first checkpoint after a
+//! `Clear`) writes a new generation beside the old one and then replaces `CURRENT` by an fsynced
+//! rename. Anything else that a crash leaves behind is deleted at the next start.
 //!
-//! **fjall's journal is not used.** Records go in as *ingestions*: sorted tables,
-//! written and fsynced, that become visible together by one atomic, fsynced change of
-//! fjall's manifest. Measured against its write batches this costs two thirds of the
-//! CPU time, and it leaves nothing for its journal to lose or to get wrong.
+//! **fjall's journal is not used.** Records are written as *ingestions*: sorted, fsynced tables
+//! that become visible together through one atomic, fsynced update of fjall's manifest. This takes
+//! two thirds of the CPU time of write batches, and correctness does not depend on the journal.
 
 mod sink;
 
@@ -43,15 +41,15 @@ use crate::error::{EngineError, says_disk_full};
 use crate::options::Options;
 use crate::paced_sync::lengths;
 
-/// The version of everything in the directory.
+/// The version of the directory's format.
 const FORMAT_VERSION: u32 = 1;
 /// The first word of `CURRENT`.
 const MAGIC: &str = "kontiki-engine";
-/// The next `CURRENT`, before it counts.
+/// The temporary name of the next `CURRENT`.
 const STAGED: &str = "CURRENT.new";
-/// Checkpoints that wait to be merged.
+/// The number of checkpoints that may await compaction.
 const LEVEL_0_TABLES_MAX: u8 = 8;
-/// How often an LSM that was just closed is tried to be opened, and the pause in between.
+/// The number of attempts to reopen an LSM that was just closed, and the pause between them.
 const REOPEN_ATTEMPTS: u32 = 200;
 const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 /// The version byte of the group's state. In version 1 the third of five numbers was the
@@ -69,7 +67,7 @@ pub(crate) struct Saved {
     pub(crate) keys: u64,
     /// The bytes of keys and values.
     pub(crate) data_bytes: u64,
-    /// What the state machine knows beside its records.
+    /// The state machine's state other than records.
     pub(crate) machine: StateMachine,
 }
 
@@ -116,18 +114,18 @@ impl Saved {
     }
 }
 
-/// One generation, open.
+/// An open generation.
 pub(crate) struct Disk {
     pub(crate) path: PathBuf,
     pub(crate) generation: u64,
     group: u32,
-    /// `None` while background compaction is paused. It has to go before `lsm`.
+    /// `None` while background compaction is paused. Must be dropped before `lsm`.
     compactor: Option<Compactor>,
-    /// `None` only while it is dropped or opened again.
+    /// `None` only while it is being dropped or reopened.
     lsm: Option<(Database, Keyspace)>,
     /// Bytes that checkpoints may still write before they find the disk full; for tests.
     budget: Arc<AtomicU64>,
-    /// Delete the directory when its last user is gone.
+    /// Whether to delete the directory on drop.
     retired: AtomicBool,
     reads: AtomicU64,
     damage: Damage,
@@ -144,7 +142,7 @@ impl std::fmt::Debug for Disk {
 }
 
 impl Disk {
-    /// Opens the current generation; makes the first one in an empty directory.
+    /// Opens the current generation, or creates the first one in an empty directory.
     pub(crate) fn open(dir: &Path, options: &Options) -> Result<Self, EngineError> {
         files::make_dir(dir).map_err(file_error("create", dir))?;
         let Some(generation) = read_current(dir)? else {
@@ -165,7 +163,7 @@ impl Disk {
         }
     }
 
-    /// Makes the first generation, also where a crash interrupted that before.
+    /// Creates the first generation, also after a crash interrupted an earlier attempt.
     fn create(dir: &Path, options: &Options) -> Result<Self, EngineError> {
         let lost = || EngineError::Corrupt {
             path: dir.to_owned(),
@@ -189,7 +187,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Makes the next generation, empty. It counts once [`Self::promote`] returned.
+    /// Creates the next generation, empty. It becomes current with [`Self::promote`].
     pub(crate) fn next_generation(
         &self,
         dir: &Path,
@@ -206,8 +204,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Makes this generation the one that counts, and the other one go away when its
-    /// last user does.
+    /// Makes this generation current. The other one is deleted when its last user drops it.
     ///
     /// [`EngineError::DiskFull`] means that nothing happened. After any other error it is unknown
     /// which generation is current, so both are kept.
@@ -307,7 +304,8 @@ impl Disk {
             .map_err(self.failed("read a record"))
     }
 
-    /// The keys of a slot from one on, in order, and their stored values, whose headers are valid.
+    /// A slot's keys in order from a start key on, with their stored values, whose headers are
+    /// valid.
     pub(crate) fn records_from<'d>(
         &'d self,
         slot: u16,
@@ -376,22 +374,22 @@ impl Disk {
         [&prefix(self.group, slot, KIND_RECORD), key].concat()
     }
 
-    /// The key, or its first bytes, of anything but a record.
+    /// The key, or key prefix, of an item other than a record.
     fn own_key(&self, kind: u8) -> [u8; kv_core::layout::PREFIX_BYTES] {
         prefix(self.group, STATE_SLOT, kind)
     }
 
-    /// The first bytes of all records of a slot.
+    /// The key prefix of a slot's records.
     pub(crate) fn slot_prefix(&self, slot: u16) -> [u8; kv_core::layout::PREFIX_BYTES] {
         prefix(self.group, slot, KIND_RECORD)
     }
 
-    /// Look-ups so far.
+    /// The number of look-ups so far.
     pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// An error of the LSM.
+    /// Converts an error of the LSM.
     pub(crate) fn failed(&self, action: &'static str) -> impl FnOnce(fjall::Error) -> EngineError {
         move |source| {
             let error = lsm_error(action, self.path.clone(), source);
@@ -402,7 +400,7 @@ impl Disk {
         }
     }
 
-    /// Whether anything that was read so far isn't what was written.
+    /// Whether any read so far has found corruption.
     pub(crate) fn is_damaged(&self) -> bool {
         self.damage.is_found()
     }
@@ -440,9 +438,8 @@ impl Drop for Disk {
     }
 }
 
-/// Each checkpoint is a run in level 0. Merging them down rewrites much of the level
-/// below, so more of them than fjall's four wait for it; only reads of records that are
-/// not in memory look through them.
+/// Each checkpoint is a run in level 0. Compacting those rewrites much of the next level, so the
+/// threshold is above fjall's four runs; only reads of non-resident records search them.
 ///
 /// Filters and block indexes stay in memory, at about two bytes per key. Each takes up to a
 /// megabyte, so a point read that misses one in the block cache is ten times slower.
@@ -474,7 +471,7 @@ fn remove_generation(path: &Path) -> Result<(), EngineError> {
     fs::remove_dir_all(path).map_err(file_error("remove", path))
 }
 
-/// The generation that counts, if the directory has one.
+/// The current generation, if the directory has one.
 fn read_current(dir: &Path) -> Result<Option<u64>, EngineError> {
     let path = dir.join("CURRENT");
     let text = match fs::read_to_string(&path) {
@@ -507,7 +504,7 @@ fn write_current(dir: &Path, generation: u64) -> Result<(), EngineError> {
     replace_current(dir)
 }
 
-/// Writes what is to be `CURRENT`, under another name.
+/// Writes the next `CURRENT` under its temporary name.
 fn stage_current(dir: &Path, generation: u64) -> Result<(), EngineError> {
     let staged = dir.join(STAGED);
     let write = || -> io::Result<()> {
@@ -518,7 +515,7 @@ fn stage_current(dir: &Path, generation: u64) -> Result<(), EngineError> {
     write().map_err(file_error("write", &staged))
 }
 
-/// Replaces `CURRENT`. After an error the old one or the new one counts.
+/// Replaces `CURRENT`. After an error, either the old or the new one is in effect.
 fn replace_current(dir: &Path) -> Result<(), EngineError> {
     let path = dir.join("CURRENT");
     let replaced =

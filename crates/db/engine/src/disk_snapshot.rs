@@ -43,7 +43,7 @@ impl DiskSnapshot {
         })
     }
 
-    /// Makes the next bytes ready; false at the end.
+    /// Refills the buffer. Returns false at the end.
     fn refill(&mut self) -> Result<bool, EngineError> {
         let Some(mut writer) = self.writer.take() else {
             return Ok(false);

@@ -20,9 +20,9 @@ use crate::slim_bytes::SlimBytes;
 pub(crate) const DIRTY_EVEN: u8 = 1;
 /// Changed since the last cut, in an epoch of odd number.
 pub(crate) const DIRTY_ODD: u8 = 2;
-/// The key does not exist, and the disk may not know it yet.
+/// The key was deleted, but the disk may still have it.
 pub(crate) const TOMBSTONE: u8 = 4;
-/// The disk has, or is about to have, something for this key.
+/// The disk has, or is about to have, a record for this key.
 pub(crate) const ON_DISK: u8 = 8;
 
 /// The entry has padding. Only this module sees the bit.
@@ -37,8 +37,8 @@ const CACHE_LINE_BYTES: usize = 64;
 /// The cache lines of an ordinary page and its key.
 const PAGE_LINES_MAX: usize = 17;
 
-/// What an entry costs beside its own bytes: its place in a hash table that is half to
-/// seven eighths full, and the allocator's rounding.
+/// An entry's memory overhead: its bucket in a hash table that is half to seven eighths full, and
+/// the allocator's rounding.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 40;
 
 /// A record or tombstone.
@@ -94,7 +94,7 @@ impl Entry {
         Self(bytes.into())
     }
 
-    /// A key that does not exist.
+    /// A tombstone.
     pub(crate) fn tombstone(flags: u8, key: &[u8]) -> Self {
         Self::stored(flags | TOMBSTONE, key, &[])
     }
@@ -105,7 +105,7 @@ impl Entry {
         FRONT + key.len() + header_len(meta) + value.len()
     }
 
-    /// Writes another version over this one if it needs the same size.
+    /// Overwrites the record in place if the new version needs the same size.
     #[inline]
     pub(crate) fn replace_in_place(&mut self, flags: u8, meta: Meta, value: &[u8]) -> bool {
         let mut start = FRONT + self.key_len();
@@ -184,7 +184,7 @@ impl Entry {
         };
     }
 
-    /// Requests all cache lines of a page, so that the waits for them overlap.
+    /// Prefetches all cache lines of a page, so that the misses overlap.
     #[inline]
     pub(crate) fn prefetch_page(&self) {
         let (lines, rest) = self.0.as_chunks::<CACHE_LINE_BYTES>();
@@ -212,7 +212,7 @@ impl Entry {
         self.0[0] & PADDED != 0
     }
 
-    /// All its bytes.
+    /// Its total size.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.0.len()
@@ -228,7 +228,7 @@ impl Entry {
         self.0[0] = self.0[0] & PADDED | flags;
     }
 
-    /// Whether the disk does not have it as it is.
+    /// Whether it differs from what is on disk.
     pub(crate) fn is_dirty(&self) -> bool {
         self.flags() & DIRTY != 0
     }
@@ -272,7 +272,7 @@ impl Entry {
         Some(split_value(self.stored_value()).expect("entries are made with a valid header"))
     }
 
-    /// Memory that it takes.
+    /// Its memory usage.
     pub(crate) fn memory_bytes(&self) -> u64 {
         (self.0.len() + ENTRY_OVERHEAD_BYTES) as u64
     }
@@ -289,7 +289,7 @@ const fn padded_size(len: usize) -> Option<usize> {
     }
 }
 
-/// Requests a cache line. Unlike a load, this does not hold up the instructions behind it.
+/// Prefetches a cache line. Unlike a load, this does not stall later instructions.
 #[inline]
 fn prefetch(byte: &u8) {
     #[cfg(target_arch = "x86_64")]

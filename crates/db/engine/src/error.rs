@@ -96,7 +96,7 @@ pub enum EngineError {
 }
 
 impl EngineError {
-    /// Whether the disk is full: nothing is lost, and the same may succeed later.
+    /// Whether the disk is full: nothing is lost, and a retry may succeed.
     #[must_use]
     pub const fn is_disk_full(&self) -> bool {
         matches!(self, Self::DiskFull { .. })
@@ -117,7 +117,7 @@ impl EngineError {
     }
 }
 
-/// Whether the disk can't give back what it took, or a file of the engine is cut or gone.
+/// Whether stored data is unreadable, or one of the engine's files is truncated or missing.
 fn is_damage(error: &io::Error) -> bool {
     /// `EIO`: bad sectors.
     const INPUT_OUTPUT: i32 = 5;
@@ -133,7 +133,7 @@ fn io_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a io::
     stdx::error::chain(error).find_map(|cause| cause.downcast_ref())
 }
 
-/// Whether an error or one of its causes says that the disk is full.
+/// Whether an error or one of its causes indicates a full disk.
 pub(crate) fn says_disk_full(error: &(dyn std::error::Error + 'static)) -> bool {
     io_cause(error).is_some_and(|error| {
         matches!(

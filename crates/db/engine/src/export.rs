@@ -15,19 +15,19 @@ use crate::found::Found;
 use crate::slots::Located;
 use crate::store::{Checkpoint, Store};
 
-/// What it costs to look at a record that isn't sent, in bytes that are.
+/// The cost of examining a record that is not sent, in equivalent bytes sent.
 const LOOK_BYTES: usize = 16;
 
-/// Room for pieces up to this size is taken at once, with an eighth more for the last record.
+/// Buffers for chunks up to this size are preallocated, plus an eighth for the last record.
 const RESERVED_MAX: usize = 1 << 20;
 
 /// The position of an export; by default its start.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Bookmark {
     pub(crate) position: Position,
-    /// What memory has of that slot is done: the next key on disk.
+    /// The next key on disk, once the slot's records in memory are exported.
     on_disk: Option<Box<[u8]>>,
-    /// The slot was begun in an incomplete store, so records of it were left to the disk.
+    /// The store was incomplete when the slot was started, so the disk must be read too.
     needs_disk: bool,
 }
 
@@ -40,7 +40,7 @@ impl From<Position> for Bookmark {
     }
 }
 
-/// Some of the records of some slots.
+/// One chunk of an export.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Exported {
     /// Records for [`kv_core::layout::take_record`].
@@ -58,8 +58,8 @@ impl Exported {
         self.data_bytes += (key.len() + value.len()) as u64;
     }
 
-    /// Adds the records of a slot's keys in their order, until there are enough bytes; where the rest begins. Never
-    /// stops between two keys of equal order.
+    /// Adds the records of a slot's keys in order, up to a byte limit. Returns the order at which
+    /// to resume. Never stops between two keys of equal order.
     pub(crate) fn fill<'a>(
         &mut self,
         mut keys: Vec<(u64, Cow<'_, [u8]>)>,
@@ -81,11 +81,11 @@ impl Exported {
     }
 }
 
-/// One piece being exported.
+/// The export of one chunk.
 struct Export<'s> {
     store: &'s Store,
     exported: Exported,
-    /// Less for everything that was looked at in vain.
+    /// The byte limit, reduced for each skipped record.
     bytes_max: usize,
 }
 
@@ -148,7 +148,7 @@ impl Export<'_> {
         self.bytes_max = self.bytes_max.saturating_sub(records * LOOK_BYTES);
     }
 
-    /// Adds what only memory may have of one part of a slot.
+    /// Adds the records of one part of a slot that may exist only in memory.
     fn add_from_memory(&mut self, position: Position) -> Result<Option<Bookmark>, EngineError> {
         let store = self.store;
         let slot = store.slots.slot(position.slot);
@@ -187,7 +187,7 @@ impl Export<'_> {
         })
     }
 
-    /// Adds what the disk has of a slot from a key on, as it is now.
+    /// Adds the current versions of a slot's records on disk, from a key on.
     fn add_from_disk(
         &mut self,
         position: Position,

@@ -1,4 +1,4 @@
-//! The engine of real nodes: records in memory, checkpoints in an LSM.
+//! The production engine: records in memory, checkpoints in an LSM.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -32,18 +32,18 @@ use crate::state::State;
 use crate::store::{ChangedList, Checkpoint};
 use crate::view::{ReadView, Source};
 
-/// Bits that remember which records were read lately, a byte each.
+/// The number of reference bits, one byte each, that mark recently read records.
 const REFERENCED_COUNT: usize = 1 << 20;
-/// Tries for the lock before a reader sleeps: 10 to 40 us.
+/// Spins on the lock before a reader blocks: 10 to 40 us.
 const READ_SPINS: usize = 1_000;
-/// How often the applier looks whether a checkpoint waits for it.
+/// The interval at which the applier checks whether a checkpoint is waiting for it.
 const LOCK_PERIOD: Duration = Duration::from_millis(10);
 /// The commands of a chunk that ends in a run on one collection. The longer the run, the fewer
 /// pages each command copies, and the longer readers wait: here for about 0.1 ms.
 const RUN_COMMANDS_MAX: usize = 128;
 /// A chunk ends once its commands have this many keys, so that all of them stay in the CPU cache.
 const CHUNK_KEYS_MAX: usize = 128;
-/// Slots that an apply looks through for something to evict.
+/// Slots that one apply scans for records to evict.
 const EVICT_SLOTS: usize = 64;
 
 /// A storage engine that keeps records in memory and checkpoints them into fjall.
@@ -58,37 +58,37 @@ pub struct FjallEngine {
     /// Shared with the snapshot that is read from it.
     pub(crate) state: Arc<RwLock<State>>,
     poisoned: AtomicBool,
-    /// The last checkpoint found no room.
+    /// The last checkpoint failed on a full disk.
     disk_full: AtomicBool,
     /// See [`Budget`].
     memory_bytes_max: AtomicU64,
-    /// Only an engine that drops records needs it.
+    /// Allocated only once the engine evicts records.
     referenced: LazyLock<Box<[AtomicU8]>>,
     evictions: AtomicU64,
     expired: AtomicU64,
-    /// `CheckpointState::index`, for those who won't wait for a running checkpoint.
+    /// A copy of `CheckpointState::index`, readable during a checkpoint.
     checkpoint_index: AtomicU64,
     checkpoints: AtomicU64,
     history: History,
-    /// Who waits for a barrier to take a snapshot of it. Has the checkpoint lock.
+    /// The thread that waits to take a snapshot at a write barrier. It holds the checkpoint lock.
     barriers: Rendezvous<Cut<ChangedList>>,
 }
 
-/// What only the writer of a checkpoint touches.
+/// State that only the checkpoint writer uses.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointState {
-    /// The applied index of the last one.
+    /// The applied index of the last checkpoint.
     pub(crate) index: LogIndex,
-    /// A failed one left files behind.
+    /// A failed checkpoint left files behind.
     pub(crate) has_leftovers: bool,
 }
 
-/// What only the applier touches.
+/// State that only the applier uses.
 #[derive(Debug, Default)]
 pub(crate) struct Applier {
-    /// The slot at which eviction goes on.
+    /// The slot at which eviction resumes.
     evict_at: u16,
-    /// Of the entry that is being applied.
+    /// The changes of the entry being applied.
     changes: Recording,
     /// Started after a listing in an entry had to scan, so that the next one does not.
     index_build: Option<BackgroundBuild>,
@@ -147,11 +147,11 @@ impl FjallEngine {
         })
     }
 
-    /// The state, for reading.
+    /// Read-locks the state.
     ///
-    /// The applier holds the lock for some microseconds and comes back for it after one
-    /// or two. Who goes to sleep meanwhile is woken too late again and again; so a
-    /// reader tries for about as long as a few chunks take before it does.
+    /// The applier holds the lock for some microseconds and retakes it after one or two. A reader
+    /// that blocks would repeatedly wake too late, so it first spins for the duration of a few
+    /// chunks.
     pub(crate) fn read_state(&self) -> RwLockReadGuard<'_, State> {
         for _ in 0..READ_SPINS {
             if let Some(state) = self.state.try_read() {
@@ -170,7 +170,7 @@ impl FjallEngine {
         budget.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Notes that a checkpoint is on disk.
+    /// Records that a checkpoint is on disk.
     pub(crate) fn checkpointed(&self, state: &mut CheckpointState, index: LogIndex) {
         state.index = index;
         self.checkpoint_index.store(index.get(), Ordering::Release);
@@ -191,7 +191,7 @@ impl FjallEngine {
         self.memory_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Marks a record as read lately.
+    /// Marks a record as recently read.
     pub(crate) fn mark_referenced(&self, hash: u64) {
         let mark = &self.referenced[reference_of(hash)];
         if mark.load(Ordering::Relaxed) == 0 {
@@ -334,7 +334,7 @@ impl FjallEngine {
         Ok(())
     }
 
-    /// Moves the time forward and drops what has expired; the entry's commands.
+    /// Advances the time and removes expired records. Returns the entry's commands.
     fn begin<'p>(
         &self,
         payload: &'p [u8],
@@ -368,7 +368,7 @@ impl FjallEngine {
         }
     }
 
-    /// Drops a few records from memory if there are too many.
+    /// Evicts a few records if memory exceeds its limit.
     fn evict_some(&self, state: &mut State, evict_at: &mut u16) {
         let store = &mut state.store;
         let limit = self.memory_bytes_max();
@@ -387,8 +387,7 @@ impl FjallEngine {
         }
     }
 
-    /// Drops records until memory is within its limit, or until two rounds found
-    /// nothing more to drop.
+    /// Evicts records until memory is within its limit, or two passes find nothing to evict.
     fn evict_to_limit(&self) {
         for _ in 0..2 * usize::from(SLOT_COUNT) / EVICT_SLOTS {
             let mut applier = self.apply_lock.lock();
@@ -400,7 +399,7 @@ impl FjallEngine {
         }
     }
 
-    /// The last checkpoint, to be read; the caller holds the checkpoint lock.
+    /// A snapshot of the last checkpoint; the caller holds the checkpoint lock.
     fn stream(&self) -> Result<DiskSnapshot, EngineError> {
         let disk = Arc::clone(&self.state.read().store.disk);
         DiskSnapshot::open(disk)
@@ -449,7 +448,7 @@ impl FjallEngine {
         Ok(index)
     }
 
-    /// Writes a snapshot into a generation of its own.
+    /// Writes a snapshot into a new generation.
     fn receive(source: &mut dyn Read, target: &Disk) -> Result<Header, EngineError> {
         let mut header = None;
         target.change(|sink| {

@@ -24,8 +24,7 @@ use crate::slots::{KeyHash, Located};
 use crate::state::State;
 use crate::store::Store;
 
-/// Keys in one step of an iteration that has to look at the disk: each step reads the
-/// keys of a whole slot there.
+/// Keys per step of an iteration that reads the disk, where each step reads a whole slot's keys.
 const DISK_STEP_COUNT: usize = 1_024;
 
 /// A view of a [`FjallEngine`].
@@ -125,7 +124,7 @@ impl<'a> FjallView<'a> {
         Ok(page)
     }
 
-    /// Some keys of a slot from a position on, and where the next ones begin in it.
+    /// Some keys of a slot from a position on, and the order at which to resume.
     fn keys_in_memory(&self, position: Position) -> (OrderedKeys<'_>, Option<u64>) {
         let (table, next) = self.store().slots.slot(position.slot).range(position.order);
         let keys = table.iter().filter(|entry| is_users(entry));
@@ -169,7 +168,7 @@ impl<'a> FjallView<'a> {
         self.store().export(slots, from, bytes_max)
     }
 
-    /// The record of a key, whatever it is.
+    /// The record of a key, even if it is hidden.
     pub(crate) fn find_any(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = Located::new(key);
         if self.store().has_evicted() && is_reserved(key.bytes) {
@@ -257,7 +256,7 @@ impl<'a> FjallView<'a> {
     }
 }
 
-/// Whether an entry is a record that users see.
+/// Whether an entry is a user-visible record.
 fn is_users(entry: &Entry) -> bool {
     let found = entry.value();
     found.is_some_and(|(meta, _)| !meta.kind.is_hidden())
@@ -275,7 +274,7 @@ fn from_order<'a>(keys: impl IntoIterator<Item = Cow<'a, [u8]>>, from: u64) -> O
 struct DiskKeys<'a> {
     disk: &'a Disk,
     keys: fjall::Iter,
-    /// The next one, if it has been looked at.
+    /// The next key, if it has been peeked.
     next: Option<(u16, Vec<u8>)>,
 }
 
@@ -289,8 +288,7 @@ impl<'a> DiskKeys<'a> {
         })
     }
 
-    /// The next key, if it is in this slot. Slots are asked for in ascending order, and
-    /// each until there is no more.
+    /// The next key, if it is in this slot. Callers must drain the slots in ascending order.
     fn next_in(&mut self, slot: u16) -> Result<Option<Vec<u8>>, EngineError> {
         if self.next.is_none()
             && let Some(guard) = self.keys.next()

@@ -15,7 +15,7 @@ pub struct Found<'a> {
 }
 
 impl Found<'_> {
-    /// Whether it is a record that users see.
+    /// Whether the record is user-visible.
     pub(crate) fn is_users(&self) -> bool {
         !self.meta.kind.is_hidden()
     }

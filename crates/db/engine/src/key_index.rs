@@ -109,7 +109,7 @@ impl KeyIndex {
         }
     }
 
-    /// Starts recording changes, unless that has happened.
+    /// Starts recording changes, unless already active.
     pub(crate) fn activate(&self, options: &IndexOptions) -> Arc<SharedIndex> {
         Arc::clone(&self.0.get_or_init(|| Active::start(options)).shared)
     }

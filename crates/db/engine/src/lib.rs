@@ -1,37 +1,36 @@
 //! The storage engines of the replicated key/value state machine.
 //!
-//! [`Engine`] is the interface: one thread applies committed log entries, many threads
-//! read through views. [`MemoryEngine`] is the model that the
-//! other one is tested against. [`FjallEngine`] is for real nodes: all records in hash
-//! tables in memory (as many as a limit allows), and now and then a *checkpoint* of what
-//! changed, with the index of the last applied entry, into an LSM on disk.
+//! [`Engine`] is the interface: one thread applies committed log entries, and many threads read
+//! through views. [`FjallEngine`] is the production engine: it keeps records in hash tables in
+//! memory, up to a limit, and periodically writes a *checkpoint* of the changes and the applied
+//! index to an LSM on disk. [`MemoryEngine`] is the reference model that it is tested against.
 //!
-//! What a node does with it:
+//! A node uses an engine as follows:
 //!
 //! ```text
 //! engine = open(dir)                       state of the last checkpoint
-//! apply(index, term, payload, replies)     entries behind engine.applied(), in order
+//! apply(index, term, payload, replies)     entries after engine.applied(), in order
 //! view().get(key) ...                      from any thread, short
 //! checkpoint() / persist()                 from a background thread, by volume
-//! log.cut(through what persist() returned)
+//! log.compact(through what persist() returned)
 //! snapshot() -> stream, install(stream)    for replicas that are far behind
 //! ```
 //!
 //! # Trade-offs
 //!
-//! * Memory first: a write costs a hash table's price, and after a restart reads go to
-//!   the disk until the records are loaded (about a million a second).
-//! * One lock: simple, and the applier, which is one thread anyway, takes it for
-//!   microseconds at a time; a view held for long holds up the applier.
-//! * Checkpoints are durable and atomic by themselves, so nothing depends on the LSM's
-//!   journal; small ones are relatively expensive.
+//! * Memory first: a write costs one hash table update. After a restart, reads go to the disk until
+//!   the records are loaded (about a million a second).
+//! * One lock: the single applier holds it for microseconds at a time, but a long-lived view blocks
+//!   the applier.
+//! * Checkpoints are durable and atomic by themselves, so nothing depends on the LSM's journal;
+//!   small ones are relatively expensive.
 //!
-//! # It is not
+//! # Non-goals
 //!
-//! * A journal: what was applied since the last checkpoint comes back from the log.
-//! * A store of several versions: a snapshot is of one moment, the latest.
+//! * Journaling: entries applied since the last checkpoint are replayed from the log.
+//! * MVCC: a snapshot is always of the latest state.
 //!
-//! `docs/internals/storage.md` has the formats, the argument for safety, and figures.
+//! `docs/internals/storage.md` has the formats, the safety argument, and figures.
 
 mod checkpoint;
 mod compaction;

@@ -152,7 +152,7 @@ impl Store {
         Ok(highest)
     }
 
-    /// Looks at every key of some slots, in memory or not, until `see` returns false.
+    /// Visits every key of some slots, in memory or not, until `see` returns false.
     pub(crate) fn for_each(
         &self,
         slots: Range<u16>,

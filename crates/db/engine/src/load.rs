@@ -1,8 +1,8 @@
 //! Opening a store: lazily from the summary of the last checkpoint, or by reading all records.
 //!
-//! In the second case threads share out the slots, which are ranges of the LSM; each builds its
-//! slots' tables at their final size. What doesn't fit the memory limit stays on disk, but is
-//! counted, and its deadline is kept.
+//! In the second case the slots, which are key ranges of the LSM, are divided among threads; each
+//! builds its slots' tables at their final size. Records beyond the memory limit stay on disk, but
+//! are counted, and their deadlines are loaded.
 
 use std::num::NonZeroUsize;
 use std::ops::Range;
@@ -22,10 +22,10 @@ use crate::slots::{Slot, Slots};
 use crate::store::{Answers, Store};
 use crate::summary::Summary;
 
-/// More threads than this wait for the disk rather than the CPU.
+/// More threads than this would be I/O-bound.
 const THREADS_MAX: usize = 4;
 
-/// What one thread has read.
+/// The result of one thread.
 #[derive(Default)]
 struct Loaded {
     slots: Vec<(u16, Slot)>,
@@ -61,7 +61,7 @@ pub(crate) fn load(
     Ok((store, saved))
 }
 
-/// Reads all records of a disk, and checks that they are as many as its state says.
+/// Reads all records of a disk, and checks their number against the saved state.
 fn read_all(disk: Arc<Disk>, saved: &Saved, options: &Options) -> Result<Store, EngineError> {
     let threads = thread::available_parallelism()
         .map_or(1, NonZeroUsize::get)
@@ -102,7 +102,7 @@ fn read_all(disk: Arc<Disk>, saved: &Saved, options: &Options) -> Result<Store, 
     Ok(Store::new(disk, slots, saved, summary, complete))
 }
 
-/// All slots in as many consecutive ranges.
+/// Splits all slots into `count` consecutive ranges.
 fn slot_ranges(count: usize) -> impl Iterator<Item = Range<u16>> {
     let bound = move |part: usize| {
         u16::try_from(usize::from(SLOT_COUNT) * part / count).expect("at most SLOT_COUNT")

@@ -1,4 +1,4 @@
-//! The model that the real engine is tested against: ordered maps under a lock, nothing on disk.
+//! The reference model for tests of the production engine: ordered maps under a lock, no disk.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ pub struct MemoryEngine {
     state: RwLock<State>,
     changes: Mutex<Recording>,
     history: History,
-    /// Who waits for a barrier, one at a time.
+    /// The thread that waits for a write barrier, one at a time.
     barriers: Rendezvous<snapshot::Buffered>,
     barrier: Mutex<()>,
 }
@@ -42,7 +42,7 @@ struct State {
     records: Records,
 }
 
-/// A record beside its key.
+/// A record without its key.
 type Value = (Meta, Box<[u8]>);
 
 #[derive(Clone, Debug, Default)]
@@ -472,7 +472,7 @@ impl MemoryView<'_> {
         Ok(exported)
     }
 
-    /// The record of a key, whatever it is.
+    /// The record of a key, even if it is hidden.
     #[expect(
         clippy::unnecessary_wraps,
         reason = "the same signature as the other engine's"

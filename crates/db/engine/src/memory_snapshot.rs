@@ -12,7 +12,7 @@ use crate::snapshot::{Header, SnapshotSource, Writer};
 use crate::state::State;
 use crate::yielder::Yielder;
 
-/// Records copied out under one hold of the lock, about: some tens of microseconds.
+/// The approximate number of records copied per lock acquisition: some tens of microseconds.
 const CHUNK: usize = 256;
 
 /// A snapshot that keeps copy-on-write images in its store until it is dropped.
@@ -23,7 +23,7 @@ pub(crate) struct MemorySnapshot {
     state: Arc<RwLock<State>>,
     /// The next slot.
     slot: u16,
-    /// What was copied last, and where in it each slot ends. Kept for its memory.
+    /// The last copies, and the end of each slot within them. Kept to reuse the allocation.
     taken: Copies,
     ends: Vec<usize>,
     ready: io::Cursor<Vec<u8>>,
@@ -31,8 +31,8 @@ pub(crate) struct MemorySnapshot {
 }
 
 impl MemorySnapshot {
-    /// Begins a snapshot of the state as it is. No entry may be half applied, and no other snapshot may have
-    /// images.
+    /// Begins a snapshot of the current state. No entry may be partly applied, and no other
+    /// snapshot may have images.
     pub(crate) fn begin(shared: &Arc<RwLock<State>>, state: &mut State) -> Self {
         assert!(state.store.snapshot_images.is_none());
         state.store.settle_answers();
@@ -72,7 +72,7 @@ impl MemorySnapshot {
         }
     }
 
-    /// Makes the next bytes ready; false at the end.
+    /// Refills the buffer. Returns false at the end.
     fn refill(&mut self) -> bool {
         let Some(mut writer) = self.writer.take() else {
             return false;
@@ -125,7 +125,7 @@ impl SnapshotSource for MemorySnapshot {
         self.header.term
     }
 
-    /// Without what the usual way costs: to fill the room with zeros first.
+    /// Avoids zero-filling `out` before the read.
     fn append_to(&mut self, out: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
         let end = out.len() + bytes;
         while out.len() < end {

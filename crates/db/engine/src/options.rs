@@ -19,8 +19,8 @@ pub struct Options {
     /// A checkpoint rewrites all records when the disk holds this much more than twice their size,
     /// provided that all are in memory and take at most half of `dirty_bytes_max`. Default 16 MiB.
     pub outdated_bytes_max: ByteSize,
-    /// Snapshots are taken from memory while all records are there and take no more than this; a snapshot
-    /// that is read slowly may hold as much again. Others are read from the last checkpoint. Default 512 MiB.
+    /// Snapshots are read from memory if all records are resident and within this size, otherwise
+    /// from the last checkpoint. A slowly read one may hold as much memory again. Default 512 MiB.
     pub photo_bytes_max: ByteSize,
     /// The LSM's block cache, on top of the page cache. Only reads of evicted records use it.
     /// Default 16 MiB.
@@ -46,8 +46,8 @@ impl Default for Options {
 /// The limits that may change at run time, because the engines of a process share its memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Budget {
-    /// Instead of [`Options::memory_bytes_max`].
+    /// Overrides [`Options::memory_bytes_max`].
     pub memory_bytes_max: ByteSize,
-    /// Instead of [`Options::history_bytes_max`].
+    /// Overrides [`Options::history_bytes_max`].
     pub history_bytes_max: ByteSize,
 }

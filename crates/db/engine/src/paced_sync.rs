@@ -15,19 +15,19 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often tables are looked at while they are merged.
+/// The polling interval for tables during a compaction.
 const LOOK: Duration = Duration::from_millis(5);
-/// Pieces that are synced together in a hurry.
+/// Chunks per sync when the checkpoint is falling behind.
 const HURRIED_CHUNKS: usize = 8;
-/// Files that are held at once. With more tables than this, some go at once.
+/// The maximum number of files kept open. Further tables are deleted without pacing.
 const HELD_MAX: usize = 256;
 
-/// The tables of an LSM, as they grow and go.
+/// Tracks the growth and removal of an LSM's tables.
 #[derive(Debug)]
 pub(crate) struct PacedSync {
     directory: PathBuf,
     tables: HashMap<PathBuf, Table>,
-    /// Written since the last piece.
+    /// Bytes written since the last sync.
     waiting: usize,
 }
 
@@ -38,7 +38,7 @@ struct Table {
 }
 
 impl PacedSync {
-    /// For the LSM's directory.
+    /// Tracks the LSM in this directory.
     pub(crate) fn new(lsm: &Path) -> Self {
         let directory = lsm.join("tables");
         // What can't be read has no table that grows, or the LSM says what is wrong.
@@ -54,7 +54,7 @@ impl PacedSync {
         }
     }
 
-    /// So much was written to a table. Now and then this waits for the disk, and then rests unless it `hurries`.
+    /// Records a write to a table. Periodically syncs, and then pauses unless `hurries` is set.
     pub(crate) fn wrote(&mut self, bytes: usize, hurries: bool) {
         self.waiting += bytes;
         let chunks = if hurries { HURRIED_CHUNKS } else { 1 };
@@ -68,7 +68,7 @@ impl PacedSync {
         }
     }
 
-    /// Syncs what has grown, lets go what was removed, and says whether there was anything.
+    /// Syncs tables that have grown and releases removed ones. Returns whether there were any.
     fn sync(&mut self) -> io::Result<bool> {
         let lengths = lengths(&self.directory)?;
         let mut is_busy = false;
@@ -99,8 +99,8 @@ impl PacedSync {
         Ok(is_busy)
     }
 
-    /// Paces a compaction from a second thread. The LSM gives no sign of what it writes, so that
-    /// thread looks at the lengths of its tables.
+    /// Paces a compaction from a second thread. The LSM does not report its writes, so that thread
+    /// polls the lengths of its tables.
     pub(crate) fn during<T>(mut self, compact: impl FnOnce() -> T) -> T {
         let (running, ended) = mpsc::sync_channel::<()>(0);
         let pace = move || {
@@ -126,7 +126,7 @@ fn open(table: &Path) -> Option<File> {
     File::options().write(true).open(table).ok()
 }
 
-/// How long each table is.
+/// The length of each table.
 pub(crate) fn lengths(tables: &Path) -> io::Result<HashMap<PathBuf, u64>> {
     let tables = fs::read_dir(tables)?;
     let lengths = tables.filter_map(|table| {

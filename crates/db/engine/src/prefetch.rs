@@ -1,8 +1,8 @@
-//! Evicted records that were read ahead of a listing, so that it reads no disk under the lock.
+//! Evicted records that were read ahead of a listing, so that it does no disk I/O under the lock.
 //!
-//! A record that is not in memory can change only by coming back, and then leaves again only after
-//! a checkpoint has ended. So a copy is current while its key is not in memory and no checkpoint
-//! has ended since the copy was requested.
+//! An evicted record can change only by being loaded, and is then evicted again only after a
+//! checkpoint has ended. So a copy is current while its key is not in memory and no checkpoint has
+//! ended since the copy was requested.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};

@@ -15,23 +15,23 @@ use kv_core::{Kind, Meta};
 
 use crate::cursor::hash_key;
 
-/// More than sessions that write at once, and few enough for the CPU cache.
+/// More than the number of concurrently writing sessions, and few enough for the CPU cache.
 const COUNT_MAX: usize = 2_048;
 
-/// Room for key and value, in two lines of the cache. Longer answers are no answers to plain writes.
+/// Space for key and value within two cache lines. Replies to plain writes always fit.
 const BYTES_MAX: usize = 118;
 
-/// Answers for whose keys the store has nothing else, in memory or on disk; one of a session at most.
+/// Saved replies whose keys have no other record in memory or on disk; at most one per session.
 #[derive(Debug, Default)]
 pub(crate) struct RecentReplies {
     answers: HashTable<Answer>,
-    /// Of their keys and values.
+    /// The size of their keys and values.
     bytes: u64,
-    /// None of them expires before.
+    /// A lower bound on their deadlines.
     earliest_ms: Option<u64>,
 }
 
-/// In this order, so that the usual one is all in the first line.
+/// The field order puts a typical reply entirely in the first cache line.
 #[derive(Debug)]
 #[repr(C, align(64))]
 struct Answer {
@@ -59,14 +59,14 @@ impl Answer {
     }
 }
 
-/// Where a key is in the table, if it can be there.
+/// A key's hash in the table, if the key is eligible.
 #[inline]
 fn place_of(key: &[u8]) -> Option<u64> {
     name_in(key).map(hash_key)
 }
 
 impl RecentReplies {
-    /// Whether a record is of the kind that is kept here.
+    /// Whether a record is eligible for this table.
     pub(crate) fn takes(key: &[u8], meta: Meta, value: &[u8]) -> bool {
         meta.kind == Kind::Answer
             && meta.version == 0
@@ -75,8 +75,8 @@ impl RecentReplies {
             && name_in(key).is_some()
     }
 
-    /// Adds an answer that it [takes](Self::takes). False if its session has one here: those of a client that never says which one
-    /// may go would all be in one place.
+    /// Adds a reply that it [takes](Self::takes). Returns false if its session already has one
+    /// here: otherwise the replies of a client that never releases any would all collide.
     pub(crate) fn insert(&mut self, key: &[u8], meta: Meta, value: &[u8]) -> bool {
         let place = |key: &[u8]| place_of(key).expect("it has a name");
         let is_its = |it: &Answer| name_in(it.key()) == name_in(key);
@@ -100,7 +100,7 @@ impl RecentReplies {
         true
     }
 
-    /// Whether it was there.
+    /// Removes a reply, and returns whether it was present.
     #[inline]
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         let Some(Ok(found)) =
@@ -122,7 +122,7 @@ impl RecentReplies {
         found.map(Answer::record)
     }
 
-    /// Brings the answers of some sessions into the CPU cache, with waits that overlap.
+    /// Prefetches the replies of some sessions, so that the cache misses overlap.
     pub(crate) fn warm<'n>(&self, names: impl Iterator<Item = &'n [u8]>) {
         let found = names.filter_map(|name| self.answers.find(hash_key(name), |_| true));
         std::hint::black_box(found.fold(0, |sum, it| sum ^ it.key_end ^ it.bytes[BYTES_MAX - 1]));

@@ -17,21 +17,21 @@ use crate::error::EngineError;
 use crate::slots::Located;
 use crate::store::Store;
 
-/// How far slots are emptied. It only saves looking again at what is gone.
+/// The progress of slot removal. It only avoids rescanning removed records.
 #[derive(Debug, Default)]
 pub(crate) struct SlotRemoval {
-    /// Slots whose records were removed, all of them: there may be many tombstones, and nothing else.
+    /// Slots that are fully emptied. They may hold many tombstones, but nothing else.
     done: SlotSet,
     begun: Option<Rest>,
 }
 
-/// What is left of a slot. Some of it may have expired since.
+/// The remaining records of a slot. Some may have expired since.
 #[derive(Debug)]
 struct Rest {
     slot: u16,
     /// The keys that were in memory at the beginning.
     in_memory: BinaryHeap<Reverse<Slice>>,
-    /// Nothing is left before this key.
+    /// All records before this key are removed.
     from: Slice,
 }
 
@@ -41,7 +41,7 @@ impl SlotRemoval {
         self.begun = None;
     }
 
-    /// A slot has a new record.
+    /// Forgets the progress in a slot that has a new record.
     #[inline]
     pub(crate) fn forget(&mut self, slot: u16) {
         self.done.forget(slot);
@@ -80,7 +80,8 @@ impl Store {
         Ok(count)
     }
 
-    /// Removes all records of a slot if they are in memory and fewer than so many: then their order is no matter. How many there were.
+    /// Removes all records of a slot if they are in memory and fewer than `fewer_than`, so that
+    /// their order is irrelevant. Returns their number.
     fn remove_all(&mut self, slot: u16, fewer_than: usize) -> Result<Option<usize>, EngineError> {
         let entries = self.slots.slot(slot);
         if !self.complete || !entries.is_small() {
@@ -116,7 +117,7 @@ impl Store {
         }
     }
 
-    /// Removes the first records, so many at most; how many there were.
+    /// Removes up to `count_max` records in key order. Returns their number.
     fn remove_first(&mut self, rest: &mut Rest, count_max: usize) -> Result<usize, EngineError> {
         let (slot, disk) = (rest.slot, Arc::clone(&self.disk));
         let on_disk = (!self.complete).then(|| disk.records_from(slot, &rest.from));

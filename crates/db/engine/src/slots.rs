@@ -1,10 +1,9 @@
-//! The hash tables, one a slot.
+//! The hash tables, one per slot.
 //!
-//! A slot with a hash tag on every key may hold all of a database. One table for it
-//! would stop the world while it grows, and a step of `SCAN` would have to look at all
-//! of it. So a slot that grows is split into parts by the bits that order `SCAN`
-//! (extendible hashing): growing moves at most one part's entries, and the parts are
-//! ranges of the order.
+//! If every key has the same hash tag, one slot holds the whole database. A single table would
+//! stall the engine while it resizes, and each `SCAN` step would examine all of it. So a growing
+//! slot is split into parts by the bits that order `SCAN` (extendible hashing): a resize moves at
+//! most one part's entries, and the parts are ranges of the order.
 
 use hashbrown::HashTable;
 use kv_core::hash_slot;
@@ -37,7 +36,7 @@ impl<'k> Located<'k> {
         }
     }
 
-    /// What [`Slots::warm`] needs.
+    /// The input of [`Slots::warm`].
     #[inline]
     pub(crate) const fn place(&self) -> (u16, u64) {
         (self.slot, self.hash)
@@ -72,16 +71,16 @@ pub(crate) struct Slots {
 /// The entries of one slot.
 #[derive(Debug)]
 pub(crate) enum Slot {
-    /// Few: one table.
+    /// A small slot: one table.
     One(HashTable<Entry>),
-    /// Many: parts.
+    /// A large slot: several parts.
     Many(Box<Parts>),
 }
 
 /// Parts of a slot by the first bits of the order.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
-    /// How many bits of the order choose an element of `index`.
+    /// The number of bits of the order that index `index`.
     depth: u32,
     /// The part for each value of those bits; consecutive elements may share one.
     index: Vec<u32>,
@@ -90,7 +89,7 @@ pub(crate) struct Parts {
 
 #[derive(Debug, Default)]
 struct Part {
-    /// How many bits of the order all its entries share.
+    /// The number of bits of the order that all its entries share.
     depth: u32,
     table: HashTable<Entry>,
 }
@@ -161,7 +160,7 @@ impl Slots {
         }
     }
 
-    /// At least the slots that have entries.
+    /// An iterator that includes all non-empty slots.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Slot> {
         self.slots.iter().map(|(_, slot)| slot)
     }
@@ -207,7 +206,7 @@ impl Default for Slot {
 }
 
 impl Slot {
-    /// A slot with these entries, whose keys differ.
+    /// A slot with these entries, whose keys must be distinct.
     pub(crate) fn from_entries(entries: Vec<Entry>) -> Self {
         if entries.len() <= PART_ENTRIES_MAX {
             let mut table = HashTable::with_capacity(entries.len());
@@ -242,7 +241,7 @@ impl Slot {
         }
     }
 
-    /// Makes room for so many entries in all, if they fit one table.
+    /// Reserves capacity for `count` entries in total, if they fit one table.
     pub(crate) fn grow_to(&mut self, count: u64) {
         if let (Self::One(table), Ok(count @ ..=PART_ENTRIES_MAX)) = (self, usize::try_from(count))
         {
@@ -250,7 +249,7 @@ impl Slot {
         }
     }
 
-    /// Adds an entry whose key is not there.
+    /// Adds an entry whose key is absent.
     #[inline]
     pub(crate) fn insert(&mut self, hash: u64, entry: Entry) {
         let table = self.table_mut(hash);
@@ -286,15 +285,15 @@ impl Slot {
         found.ok().map(|occupied| occupied.remove().0)
     }
 
-    /// Brings the entries of a small slot into the CPU cache. Each is somewhere else in memory: the waits for it overlap
-    /// when nothing else is done.
+    /// Prefetches the entries of a small slot. They are scattered in memory, and a tight loop
+    /// overlaps the cache misses.
     pub(crate) fn warm(&self) {
         if let Self::One(table) = self {
             std::hint::black_box(table.iter().map(Entry::touch).fold(0, u8::wrapping_add));
         }
     }
 
-    /// Whether it is quickly copied.
+    /// Whether it is cheap to copy.
     pub(crate) fn is_small(&self) -> bool {
         matches!(self, Self::One(_))
     }
@@ -329,7 +328,7 @@ impl Slot {
         }
     }
 
-    /// The entries around an order, and where in the order the next ones begin.
+    /// The table that covers an order, and the order at which the next table begins.
     pub(crate) fn range(&self, order: u64) -> (&HashTable<Entry>, Option<u64>) {
         match self {
             Self::One(table) => (table, None),

@@ -1,4 +1,4 @@
-//! Snapshots as a stream of bytes, the same for every engine.
+//! The snapshot stream format, common to all engines.
 //!
 //! ```text
 //! stream   header frame | record frames .. | trailer frame
@@ -8,9 +8,9 @@
 //! trailer  3 | number of records u64 | CRC32C of all frames' checksums u32
 //! ```
 //!
-//! Integers are little-endian; a stored value is as `kv_core::layout` says, the state as
-//! `kv_core::StateMachine::encode` does (in version 1 it was the time in ms, u64). A reader
-//! that sees the trailer has seen every record exactly once and in order.
+//! Integers are little-endian. `kv_core::layout` defines stored values, and
+//! `kv_core::StateMachine::encode` the state (in version 1 it was the time in ms, u64). A reader
+//! that reaches the trailer has seen every record exactly once and in order.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -57,18 +57,18 @@ pub trait SnapshotSource: Read + Send {
     }
 }
 
-/// What a snapshot is a snapshot of.
+/// A snapshot's log position and state.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Header {
     /// The last entry in it.
     pub(crate) index: LogIndex,
     /// That entry's term.
     pub(crate) term: Term,
-    /// What the state machine knows beside its records.
+    /// The state machine's state other than records.
     pub(crate) machine: StateMachine,
 }
 
-/// Makes the stream, piece by piece.
+/// Encodes the stream incrementally.
 pub(crate) struct Writer {
     out: Vec<u8>,
     /// Where the open frame begins in `out`.
@@ -123,8 +123,8 @@ impl Writer {
         }
     }
 
-    /// Passes on the bytes so far, without an unfinished frame. What was in `ready` has been read: its memory is
-    /// used again.
+    /// Moves the completed frames into `ready`, which must have been consumed. Its buffer is
+    /// reused.
     pub(crate) fn pass(&mut self, ready: &mut io::Cursor<Vec<u8>>) {
         let mut open = std::mem::take(ready).into_inner();
         open.clear();
@@ -134,7 +134,7 @@ impl Writer {
         *ready = io::Cursor::new(std::mem::replace(&mut self.out, open));
     }
 
-    /// Ends the stream; the bytes that were not taken yet.
+    /// Ends the stream and returns the remaining bytes.
     pub(crate) fn finish(mut self) -> Vec<u8> {
         self.close();
         self.open(TRAILER);
@@ -199,7 +199,8 @@ impl<R: Read> SnapshotReader<R> {
     ///
     /// # Errors
     ///
-    /// [`EngineError::Snapshot`] when it is none, [`EngineError::SnapshotRead`] when `source` fails.
+    /// [`EngineError::Snapshot`] when it is not a snapshot, [`EngineError::SnapshotRead`] when
+    /// `source` fails.
     pub fn open(source: R) -> Result<Self, EngineError> {
         let mut frames = Frames {
             source,

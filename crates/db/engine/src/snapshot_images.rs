@@ -13,24 +13,25 @@ use crate::copies::Copies;
 use crate::entry::Entry;
 use crate::slots::{Located, Slot, Slots};
 
-/// Records of a slot that are copied one by one. Each is compared with all others; from there on the whole slot is copied.
+/// Records of a slot that are copied individually, each with a linear search. Beyond this, the
+/// whole slot is copied.
 const SINGLES_MAX: usize = 16;
 
-/// What a snapshot that is being read still needs of a store.
+/// The old images that an open snapshot still needs.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotImages {
     /// Slots that were read, or copied.
     safe: SlotSet,
-    /// Those that were changed before they were read, as they had been.
+    /// Old images of slots that changed before they were read.
     copies: BTreeMap<u16, Copies>,
-    /// Records of other slots that were changed, as they had been; a tombstone for one that is new.
+    /// Old images of changed records in other slots; a tombstone for a new record.
     singles: BTreeMap<u16, Vec<Entry>>,
-    /// All others, if everything was replaced.
+    /// All other slots, if the whole store was replaced.
     left: Option<Slots>,
 }
 
 impl SnapshotImages {
-    /// Keeps a record, or that there is none, before that changes.
+    /// Saves a record, or its absence, before it changes.
     #[inline]
     pub(crate) fn keep_record(&mut self, key: Located<'_>, slots: &Slots) {
         if !self.safe.contains(key.slot) && self.left.is_none() {
@@ -51,7 +52,7 @@ impl SnapshotImages {
         singles.push(old.unwrap_or_else(|| Entry::tombstone(0, key.bytes)));
     }
 
-    /// Keeps what is in a slot, before that changes.
+    /// Saves a slot before it changes.
     #[inline]
     pub(crate) fn keep(&mut self, slot: u16, slots: &Slots) {
         if !self.safe.contains(slot) && self.left.is_none() {
@@ -67,13 +68,13 @@ impl SnapshotImages {
         self.copies.insert(slot, copies);
     }
 
-    /// Takes over all slots, which have no other user any more.
+    /// Takes ownership of all slots when the store discards them.
     pub(crate) fn keep_all(&mut self, slots: Slots) {
         // What was there at the second time is none of its business.
         self.left.get_or_insert(slots);
     }
 
-    /// Hands over a slot.
+    /// Copies a slot as of the snapshot, and drops its images.
     pub(crate) fn take(&mut self, slot: u16, slots: &Slots, into: &mut Copies) {
         self.safe.insert(slot);
         if let Some(kept) = self.copies.remove(&slot) {

@@ -6,7 +6,7 @@ use stdx::{LogIndex, Term};
 use crate::disk::Saved;
 use crate::store::Store;
 
-/// What readers see.
+/// The state visible to readers.
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) applied: LogIndex,

@@ -1,4 +1,4 @@
-//! The records of one group: memory first, disk behind.
+//! The records of one group: in memory, backed by the disk.
 //!
 //! Memory is authoritative for a key that it has, as a record or a tombstone. Any other key is as
 //! the last checkpoint left it on disk. While `complete` holds (all is loaded, nothing evicted),
@@ -35,7 +35,7 @@ use crate::slots::{Located, Slots};
 use crate::snapshot_images::SnapshotImages;
 use crate::summary::Summary;
 
-/// Answers to requests that may be repeated: records that users don't see.
+/// Counts of the saved replies to idempotent requests, which are hidden records.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Answers {
     pub(crate) count: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Answers {
 }
 
 impl Answers {
-    /// Counts a record in, if it is one.
+    /// Counts a record if it is hidden.
     #[inline]
     pub(crate) fn add(&mut self, meta: Meta, bytes: usize) {
         self.pages += u64::from(meta.kind == Kind::Page);
@@ -65,14 +65,14 @@ impl Answers {
     }
 }
 
-/// Where a checkpoint stands.
+/// The status of a checkpoint.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Checkpoint {
     /// None is being written.
     Idle,
     /// Between its cut and its end.
     Running,
-    /// The same, but what it was to write was cleared.
+    /// Running, but a `Clear` has made it obsolete.
     Overtaken,
 }
 
@@ -89,38 +89,38 @@ pub(crate) struct Store {
     /// Whether the disk's contents are obsolete: everything was cleared since, or must be
     /// rewritten. All entries are then dirty, and the store is complete.
     pub(crate) replaces_disk: bool,
-    /// Records that exist, in memory or not, answers among them.
+    /// The number of records, in memory or not, including saved replies.
     pub(crate) keys: u64,
     /// Bytes of their keys and values.
     pub(crate) data_bytes: u64,
-    /// Those among them that are answers.
+    /// The hidden records among them.
     pub(crate) answers: Answers,
-    /// More answers, which nothing else here counts or lists.
+    /// Further saved replies, which the other fields do not include.
     pub(crate) recent_replies: RecentReplies,
-    /// Entries in memory and what they take.
+    /// The number and size of the entries in memory.
     pub(crate) resident_keys: u64,
     pub(crate) resident_bytes: u64,
-    /// The bit of the present epoch.
+    /// The dirty bit of the current epoch.
     epoch: u8,
-    /// What changed in the present epoch: at least every entry that carries its bit.
+    /// The changes of the current epoch: at least every entry that carries its bit.
     changed: ChangedList,
     pub(crate) dirty_bytes: u64,
     /// Old images of pending entries that were changed after the cut, by slot.
     images: BTreeMap<u16, Vec<Entry>>,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) checkpoints_ended: u64,
-    /// For a snapshot that is being read.
+    /// Old images for an open snapshot.
     pub(crate) snapshot_images: Option<Box<SnapshotImages>>,
     pub(crate) slot_removal: SlotRemoval,
     pub(crate) counts: KeyCounts,
     pub(crate) index: KeyIndex,
-    /// Whether a listing in the current entry had to scan for want of the index.
+    /// Whether a listing in the current entry had to scan because there was no index.
     pub(crate) lacks_index: bool,
     pub(crate) prefetches: Prefetches,
 }
 
 impl Store {
-    /// A store of what is on disk, of which `slots` holds all or a part.
+    /// A store over `disk`, with all or some of its records in `slots`.
     pub(crate) fn new(
         disk: Arc<Disk>,
         slots: Slots,
@@ -161,14 +161,14 @@ impl Store {
         }
     }
 
-    /// Makes the latest answers records like others.
+    /// Turns the recent replies into ordinary records.
     pub(crate) fn settle_answers(&mut self) {
         for (key, meta, value) in std::mem::take(&mut self.recent_replies).iter() {
             self.write(Located::new(key), value, |_| meta);
         }
     }
 
-    /// Has to be called before a record changes.
+    /// Must be called before a record changes.
     #[inline]
     fn keep_for_snapshot(&mut self, key: Located<'_>) {
         if let Some(snapshot_images) = &mut self.snapshot_images {
@@ -176,7 +176,7 @@ impl Store {
         }
     }
 
-    /// What a snapshot needs that is being read, if all of this is about to go.
+    /// Moves all slots into the open snapshot's images, before the store is discarded.
     pub(crate) fn last_snapshot_images(&mut self) -> Option<Box<SnapshotImages>> {
         let mut snapshot_images = self.snapshot_images.take()?;
         snapshot_images.keep_all(std::mem::take(&mut self.slots));
@@ -201,7 +201,7 @@ impl Store {
         }
     }
 
-    /// Begins a checkpoint: what has changed until now is pending from now on.
+    /// Begins a checkpoint: all changes so far become pending.
     pub(crate) fn cut(&mut self) -> ChangedList {
         assert_eq!(self.checkpoint, Checkpoint::Idle);
         assert!(self.images.is_empty());
@@ -221,8 +221,8 @@ impl Store {
             .warm(changed.iter().map(|at| (at.slot(), at.hash())));
     }
 
-    /// Hands over the pending entries among `changed`: to a checkpoint, which will have
-    /// them on disk before they may be dropped.
+    /// Passes the pending entries among `changed` to a checkpoint, which writes them before they
+    /// can be evicted.
     pub(crate) fn take_pending(
         &mut self,
         changed: &[Changed],
@@ -241,8 +241,7 @@ impl Store {
         }
     }
 
-    /// Hands over the old images of a slot's entries, once all that were pending in it
-    /// are taken.
+    /// Takes the old images of a slot's entries, after all its pending entries were taken.
     pub(crate) fn take_images(&mut self, slot: u16) -> Vec<Entry> {
         self.images.remove(&slot).unwrap_or_default()
     }
@@ -256,9 +255,8 @@ impl Store {
         self.prefetches.invalidate();
     }
 
-    /// Marks the entries among `changed` as changed in the present epoch: a checkpoint that
-    /// was to write them failed. Those that are marked `ON_DISK` wrongly only cost a
-    /// tombstone too many.
+    /// Marks the entries among `changed` as dirty in the current epoch, after their checkpoint
+    /// failed. An entry wrongly marked `ON_DISK` costs only a redundant tombstone.
     pub(crate) fn take_back(&mut self, changed: &[Changed]) {
         if self.checkpoint == Checkpoint::Overtaken {
             return;
@@ -288,7 +286,7 @@ impl Store {
         self.end_checkpoint();
     }
 
-    /// Forgets tombstones among `changed` that a checkpoint has put on disk.
+    /// Drops the tombstones among `changed` that a checkpoint has written.
     pub(crate) fn drop_tombstones(&mut self, changed: &[Changed]) {
         self.warm(changed);
         for at in changed {
@@ -303,7 +301,7 @@ impl Store {
         }
     }
 
-    /// Drops entries of a slot that the disk has and that `keep` doesn't want; how many.
+    /// Evicts the clean entries of a slot that `keep` rejects. Returns their number.
     pub(crate) fn evict(&mut self, slot: u16, keep: impl Fn(u64) -> bool) -> u64 {
         assert_eq!(
             self.checkpoint,
@@ -331,7 +329,7 @@ impl Store {
         records
     }
 
-    /// Brings a record into memory that is only on disk.
+    /// Loads a record that is only on disk.
     #[inline]
     fn load(&mut self, key: Located<'_>) -> Result<(), EngineError> {
         if self.complete || self.slots.find(key).is_some() {
@@ -504,7 +502,7 @@ impl Table for Store {
         Ok(self.counts.of_databases(self.count(), excluded))
     }
 
-    /// Every answer has a deadline, so none has to be looked for on disk.
+    /// Every saved reply has a deadline, so no disk scan is needed to find them.
     fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, EngineError> {
         while self.deadlines.unread_from().is_some() {
             self.deadlines.read_next(&self.disk)?;

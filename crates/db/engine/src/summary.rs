@@ -18,7 +18,7 @@ use crate::store::{Answers, Store};
 
 const VERSION: u8 = 1;
 
-/// Everything that a store knows of records that are not in memory.
+/// A store's aggregate data about records that are not in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
     pub(crate) answers: Answers,

@@ -12,7 +12,7 @@ use stdx::{LogIndex, Term};
 use crate::error::EngineError;
 use crate::snapshot::{Header, SnapshotReader, SnapshotSource, Writer, damaged};
 
-/// The bytes that are made ready at once, about.
+/// The approximate size of one refill.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The snapshot of all groups.
@@ -27,20 +27,20 @@ pub struct Union<R> {
 /// A group's snapshot.
 struct Part<R> {
     snapshot: SnapshotReader<R>,
-    /// The slots whose records count.
+    /// The slots whose records are included.
     slots: SlotSet,
-    /// Where the next record begins among those that were read.
+    /// The offset of the next record in the current batch.
     at: usize,
     /// The slot of that record; `None` at the end.
     next: Option<u16>,
 }
 
 impl<R: Read> Union<R> {
-    /// Reads the snapshots' headers, that of the home group first.
+    /// Reads the snapshots' headers, the home group's first.
     ///
     /// # Errors
     ///
-    /// When one is damaged, or a slot is in none.
+    /// When a snapshot is corrupt, or a slot is missing from all of them.
     pub fn open(sources: impl IntoIterator<Item = R>) -> Result<Self, EngineError> {
         let snapshots = sources.into_iter().map(SnapshotReader::open);
         let snapshots: Vec<_> = snapshots.collect::<Result<_, _>>()?;
@@ -62,7 +62,7 @@ impl<R: Read> Union<R> {
         })
     }
 
-    /// Makes the next bytes ready; false at the end.
+    /// Refills the buffer. Returns false at the end.
     fn refill(&mut self) -> Result<bool, EngineError> {
         let Some(mut writer) = self.writer.take() else {
             return Ok(false);
@@ -102,7 +102,7 @@ impl<R: Read> Part<R> {
         Ok(part)
     }
 
-    /// Finds the next record that counts.
+    /// Advances to the next included record.
     fn find(&mut self) -> Result<(), EngineError> {
         loop {
             let records = self.snapshot.records();
@@ -123,7 +123,8 @@ impl<R: Read> Part<R> {
         }
     }
 
-    /// Writes the next record, with what is left of its time by the count of the home group; its bytes.
+    /// Writes the next record, with its remaining TTL rebased on the home group's time. Returns its
+    /// size.
     fn pass_on(&mut self, home_ms: u64, writer: &mut Writer) -> Result<usize, EngineError> {
         let records = self.snapshot.records();
         let mut rest = &records[self.at..];

@@ -333,7 +333,8 @@ impl ReadView<'_> {
         slots
     }
 
-    /// As [`Self::scan`], up to the first slot that the group doesn't serve; `None` if that is where it begins.
+    /// As [`Self::scan`], up to the first slot that the group doesn't serve; `None` if the cursor
+    /// is in such a slot.
     fn scan_served(
         &self,
         cursor: u64,

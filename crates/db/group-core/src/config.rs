@@ -11,7 +11,7 @@ pub struct Config {
     pub entry_delay: Duration,
     /// The most submissions that are queued while the leader cannot propose.
     pub submissions_max: usize,
-    /// The same in bytes.
+    /// The same limit in bytes.
     pub submissions_bytes_max: usize,
     /// How long queued submissions wait for an old leader's lease to expire.
     pub leader_wait: Duration,

@@ -25,12 +25,12 @@ fn put_segment(disk: &MemoryDisk, identity: Identity, records: impl FnOnce(u32) 
     disk.put(&segment_name(1), &content);
 }
 
-/// The bytes are everything behind a segment's header.
+/// Uses the bytes as everything after a segment's header.
 pub(crate) fn fuzz_segment(disk: &MemoryDisk, identity: Identity, bytes: &[u8]) {
     put_segment(disk, identity, |_salt| bytes.to_vec());
 }
 
-/// The bytes are bodies of records, each with its length before it; the headers are right.
+/// Uses the bytes as length-prefixed record bodies, and adds valid headers.
 pub(crate) fn fuzz_record(disk: &MemoryDisk, identity: Identity, bytes: &[u8]) {
     put_segment(disk, identity, |salt| {
         let mut records = Vec::new();
@@ -50,7 +50,7 @@ pub(crate) fn fuzz_record(disk: &MemoryDisk, identity: Identity, bytes: &[u8]) {
     });
 }
 
-/// Bodies of records to start from: a vote, entries, a base that keeps, a base that resets.
+/// Seed record bodies: a vote, entries, a base that keeps the log, a base that resets it.
 pub(crate) fn record_bodies() -> Vec<Vec<u8>> {
     let group = GroupId::new(1);
     let entries = [1, 2].map(|index| LogEntry {

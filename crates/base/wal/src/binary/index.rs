@@ -9,7 +9,7 @@ use super::segment::Segment;
 use crate::limits::INDEX_STEP_BYTES;
 use crate::shape::BaseRule;
 
-/// What the writer shares with the readers.
+/// State shared between the writer and the readers.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     index: RwLock<Index>,
@@ -38,7 +38,7 @@ pub(super) struct Index {
     pub(super) segments: BTreeMap<u64, Arc<Segment>>,
 }
 
-/// Where a record stands.
+/// The location of a record.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Position {
     pub(super) sequence: u64,
@@ -51,24 +51,24 @@ pub(super) struct Position {
 pub(super) struct Point {
     pub(super) first: LogIndex,
     pub(super) position: Position,
-    /// Bytes of this group's records before this one, ever.
+    /// Cumulative bytes of this group's records before this one.
     bytes_before: u64,
 }
 
-/// One group's part.
+/// One group's index.
 #[derive(Debug, Default)]
 pub(super) struct GroupIndex {
-    /// Entries through this one are gone.
+    /// Entries through this one are compacted.
     pub(super) base: LogIndex,
-    /// The last entry there is.
+    /// The last entry.
     pub(super) last: LogIndex,
     points: VecDeque<Point>,
-    /// Bytes of this group's records, ever.
+    /// Cumulative bytes of this group's records.
     bytes: u64,
 }
 
 impl GroupIndex {
-    /// Takes in a record with entries `first..=last`.
+    /// Indexes a record with entries `first..=last`.
     pub(super) fn append(
         &mut self,
         first: LogIndex,
@@ -121,15 +121,15 @@ impl GroupIndex {
         self.points.front().map(|point| point.position.sequence)
     }
 
-    /// About how many bytes the records with entries take.
+    /// The approximate size of the records with live entries.
     pub(super) fn live_bytes(&self) -> u64 {
         self.points
             .front()
             .map_or(0, |front| self.bytes - front.bytes_before)
     }
 
-    /// Where to read the entries `from..=to`: a point, and the last entry to be read from it. Only so
-    /// many points as hold about `bytes_max` bytes of records, but at least one.
+    /// Locates the entries `from..=to`, as pairs of a point and the last entry to read from it.
+    /// Covers about `bytes_max` bytes of records, and at least one point.
     pub(super) fn spans(
         &self,
         from: LogIndex,

@@ -12,16 +12,16 @@ use crate::log::Spares;
 pub(super) struct Pool {
     spares: Vec<Spare>,
     next_number: u64,
-    /// The usual length.
+    /// The standard segment length.
     segment_bytes: u32,
     count_max: usize,
-    /// Segments begun since one was last retired.
+    /// Segments started since one was last retired.
     begun: usize,
-    /// How many are likely to be begun until files come back: that many were lately.
+    /// The number of segments expected to start before the next is retired, from recent history.
     expected: usize,
 }
 
-/// Files that are always worth keeping.
+/// The minimum number of spare files to keep.
 const COUNT_LEAST: usize = 2;
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Pool {
         }
     }
 
-    /// Takes in the spare files that an earlier process left, and removes those that can't be used.
+    /// Adopts the spare files of an earlier process, and removes unusable ones.
     pub(super) fn adopt(&mut self, disk: &dyn Disk, names: &[String]) -> Result<(), Failure> {
         for name in names {
             let Some(number) = spare_number(name) else {
@@ -77,22 +77,22 @@ impl Pool {
         Ok(())
     }
 
-    /// The usual length of a segment.
+    /// The standard segment length.
     pub(super) const fn segment_bytes(&self) -> u32 {
         self.segment_bytes
     }
 
-    /// How many files there are.
+    /// The number of spare files.
     pub(super) const fn count(&self) -> usize {
         self.spares.len()
     }
 
-    /// What they take on the disk.
+    /// Their disk usage.
     pub(super) fn bytes(&self) -> u64 {
         self.spares.iter().map(|spare| u64::from(spare.bytes)).sum()
     }
 
-    /// Allocates files until those of the wanted lengths are there.
+    /// Allocates spare files until there is one for each wanted length.
     pub(super) fn reserve(&mut self, disk: &dyn Disk, wanted: &[u32]) -> Result<(), Failure> {
         for (at, &bytes) in wanted.iter().enumerate() {
             let needed = wanted[..=at]
@@ -136,7 +136,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Makes a reserved file a segment. When this returns, it is durable that the segment exists.
+    /// Turns a reserved file into a segment. Its existence is durable on return.
     pub(super) fn begin(
         &mut self,
         disk: &dyn Disk,
@@ -177,7 +177,7 @@ impl Pool {
         Ok(Active::at_start_of(segment, initialized))
     }
 
-    /// Takes the file of an obsolete segment. When this returns, the segment's removal is durable.
+    /// Recycles or removes an obsolete segment's file. The segment's removal is durable on return.
     pub(super) fn retire(&mut self, disk: &dyn Disk, segment: Arc<Segment>) -> Result<(), Failure> {
         // Files come back many at a time, and segments begin one by one, also between two that come back.
         if self.begun > 0 {
@@ -206,12 +206,12 @@ impl Pool {
             .map_err(Failure::on("fsync", disk.root().to_path_buf()))
     }
 
-    /// How many files are worth keeping.
+    /// The target number of spare files.
     fn wanted(&self) -> usize {
         self.expected.max(COUNT_LEAST).min(self.count_max)
     }
 
-    /// Removes a file if there are more than needed; false if not.
+    /// Removes one surplus file. Returns false if there is none.
     pub(super) fn shrink(&mut self, disk: &dyn Disk, spares: Spares) -> Result<bool, Failure> {
         let kept = match spares {
             Spares::Keep => self.wanted(),

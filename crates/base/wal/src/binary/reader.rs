@@ -26,7 +26,7 @@ impl BinaryReader {
         Self { shared }
     }
 
-    /// Where the entries are, as of one moment.
+    /// Locates the entries, in one consistent read of the index.
     fn spans(
         &self,
         group: GroupId,
@@ -94,7 +94,7 @@ impl LogReader for BinaryReader {
     }
 }
 
-/// Consecutive entries through `through` that lie behind `position`.
+/// Consecutive entries through `through`, stored from `position` on.
 #[derive(Debug)]
 struct Span {
     segment: Arc<Segment>,
@@ -108,7 +108,7 @@ impl Span {
     }
 }
 
-/// What is being collected.
+/// A read in progress.
 #[derive(Debug)]
 struct Wanted {
     group: GroupId,
@@ -118,7 +118,7 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// Collects from one span; false when there is no more room.
+    /// Reads one span. Returns false once the byte limit is reached.
     fn read_span(&mut self, span: &Span, window: &mut Window<'_>) -> Result<bool, ReadError> {
         let mut offset = u64::from(span.position.offset);
         while self.next <= span.through {
@@ -144,8 +144,8 @@ impl Wanted {
         Ok(true)
     }
 
-    /// Takes the wanted entries of one record: false when there is no more room, `None` if the
-    /// record isn't what the index promised.
+    /// Takes the wanted entries of one record. Returns false once the byte limit is reached, and
+    /// `None` if the record does not match the index.
     fn take_from(&mut self, body: &[u8], through: LogIndex) -> Option<bool> {
         let mut entries = Body::parse(body)?.entries;
         while let Some(entry) = entries.take_next() {
@@ -171,13 +171,13 @@ impl Wanted {
     }
 }
 
-/// A part of a segment in memory.
+/// A buffered range of a segment.
 #[derive(Debug)]
 struct Window<'a> {
     segment: &'a Segment,
     start: u64,
     buffer: Vec<u8>,
-    /// How much to read at once.
+    /// The read size.
     step: usize,
 }
 
@@ -193,7 +193,7 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// The bytes at this place, read if necessary.
+    /// The bytes at this offset, read if necessary.
     fn bytes(&mut self, offset: u64, count: usize) -> Result<&[u8], ReadError> {
         let end = offset + count as u64;
         if end > u64::from(self.segment.bytes) {

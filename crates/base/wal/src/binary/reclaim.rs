@@ -15,18 +15,19 @@ use crate::log::LogReader as _;
 
 use super::reader::BinaryReader;
 
-/// A group that needs the oldest segment.
+/// A group that pins the oldest segment.
 #[derive(Clone, Copy, Debug)]
 struct Pin {
     group: GroupId,
-    /// Bytes of entries that would have to be written again; 0 if only the vote and the base.
+    /// Bytes of entries to rewrite; 0 if only the vote and the base are live.
     live_bytes: u64,
-    /// The entries, if they are what pins it.
+    /// The entries that pin the segment, if any.
     entries: Option<(LogIndex, LogIndex)>,
 }
 
 impl BinaryLog {
-    /// Gives back the oldest segment if it isn't needed; false if it is. Everything written must be durable.
+    /// Reclaims the oldest segment. Returns false if it is still needed. All writes must be
+    /// durable.
     pub(super) fn reclaim(&mut self) -> Result<bool, WalError> {
         debug_assert_eq!(
             self.active.synced, self.active.ending.end,
@@ -66,7 +67,7 @@ impl BinaryLog {
         pins.collect()
     }
 
-    /// Writes again what pins the oldest segment, if it is worth it; false if not.
+    /// Rewrites the state that pins the oldest segment. Returns false if that is not worthwhile.
     fn carry(&mut self, pins: &[Pin], segments: usize) -> Result<bool, WalError> {
         let live_bytes: u64 = pins.iter().map(|pin| pin.live_bytes).sum();
         let bytes_max = u64::from(self.pool.segment_bytes()) / CARRY_FRACTION;

@@ -7,9 +7,9 @@ use stdx::{GroupId, LogIndex, NodeId, Term};
 use crate::log::{Base, LogEntry, Vote};
 use crate::shape::BaseRule;
 
-/// Bytes before a record's body.
+/// The size of a record's header.
 pub(super) const HEADER_BYTES: usize = 24;
-/// Bytes of every entry's own header inside a body.
+/// The size of each entry's header within a body.
 const ENTRY_HEADER_BYTES: usize = 13;
 /// Records start at multiples of this.
 pub(super) const ALIGNMENT: usize = 8;
@@ -21,15 +21,15 @@ const FLAG_BASE_RESETS: u8 = 8;
 const FLAG_FORGETS: u8 = 16;
 const FLAGS_KNOWN: u8 = FLAG_VOTE | FLAG_VOTED_FOR | FLAG_BASE | FLAG_BASE_RESETS | FLAG_FORGETS;
 
-/// What a record is. Zero is never used, so that a hole in a file is no record.
+/// The type of a record. Zero is unused, so that a hole in a file is not a record.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Kind {
     /// One group's part of a batch.
     Append = 1,
-    /// Not part of the log: says where the log ended when it was last synced. The next record takes
-    /// its place.
+    /// Not part of the log: marks where the log ended at the last sync. The next record overwrites
+    /// it.
     Mark = 2,
-    /// The log was opened. Makes the chain different from that of what a crash left behind.
+    /// The log was opened. Makes the checksum chain diverge from any records left by a crash.
     Opened = 3,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Header {
     pub(super) kind: Kind,
     pub(super) body_bytes: u32,
     pub(super) body_crc: u32,
-    /// Link of the record before this one; for the first one the segment's own.
+    /// The previous record's link; for the first record, the segment's.
     pub(super) previous: u32,
     /// Everything in this segment before this offset was durable when this was written.
     pub(super) synced: u32,
@@ -59,7 +59,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// A header for a body, linked into its segment.
+    /// Builds the header for a body, chained into its segment.
     pub(super) fn seal(kind: Kind, body: &[u8], previous: u32, synced: u32, salt: u32) -> Self {
         let mut header = Self {
             kind,
@@ -84,7 +84,7 @@ impl Header {
         bytes
     }
 
-    /// The header at the start of `bytes`, if there is one of the segment with this salt.
+    /// Parses the header at the start of `bytes`, if it is valid for the segment with this salt.
     pub(super) fn parse(bytes: &[u8], salt: u32) -> Option<Self> {
         let bytes = bytes.get(..HEADER_BYTES)?;
         let kind = Kind::from_byte(bytes[16])?;
@@ -100,7 +100,7 @@ impl Header {
         (link == header.link && bytes[17..20] == [0; 3]).then_some(header)
     }
 
-    /// Bytes that the whole record takes.
+    /// The size of the whole record.
     pub(super) const fn record_bytes(&self) -> u64 {
         record_bytes(self.body_bytes as usize)
     }
@@ -112,16 +112,16 @@ fn u32_at(bytes: &[u8], offset: usize) -> u32 {
     u32::from_le_bytes(word)
 }
 
-/// Bytes that a record with such a body takes.
+/// The size of a record with a body of this size.
 pub(super) const fn record_bytes(body_bytes: usize) -> u64 {
     (HEADER_BYTES + body_bytes).next_multiple_of(ALIGNMENT) as u64
 }
 
-/// What one group wants in one record.
+/// One group's writes in one record.
 #[derive(Clone, Debug)]
 pub(super) struct Part<'a> {
     pub(super) group: GroupId,
-    /// Everything before this record is void.
+    /// Invalidates all of the group's earlier records.
     pub(super) forgets: bool,
     pub(super) vote: Option<Vote>,
     pub(super) base: Option<(&'a Base, BaseRule)>,
@@ -193,7 +193,7 @@ fn put_len(out: &mut Vec<u8>, len: usize) {
     out.extend_from_slice(&len.to_le_bytes());
 }
 
-/// The group that a body belongs to, without looking at the rest of it.
+/// Decodes only the group of a body.
 pub(super) fn group_of(body: &[u8]) -> Option<GroupId> {
     Reader {
         rest: body.get(8..)?,
@@ -205,7 +205,7 @@ pub(super) fn group_of(body: &[u8]) -> Option<GroupId> {
 /// Bytes of a body that [`group_of`] needs.
 pub(super) const GROUP_BYTES: usize = 16;
 
-/// A decoded body; the entries are decoded as they are asked for.
+/// A parsed body, whose entries are decoded lazily.
 #[derive(Clone, Debug)]
 pub(super) struct Body<'a> {
     pub(super) group: GroupId,
@@ -216,7 +216,7 @@ pub(super) struct Body<'a> {
 }
 
 impl<'a> Body<'a> {
-    /// Decodes what comes before the entries. `None`: this is no body of a record.
+    /// Decodes the fields before the entries. `None` if the body is malformed.
     pub(super) fn parse(body: &'a [u8]) -> Option<Self> {
         let mut reader = Reader { rest: body };
         let [flags, 0, 0, 0] = *reader.take(4)? else {
@@ -268,7 +268,7 @@ pub(super) struct Entries<'a> {
     next: LogIndex,
 }
 
-/// An entry whose payload is still in the buffer that it was read into.
+/// An entry whose payload borrows from the read buffer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EntryRef<'a> {
     pub(super) index: LogIndex,
@@ -289,7 +289,7 @@ impl EntryRef<'_> {
 }
 
 impl<'a> Entries<'a> {
-    /// How many entries are left.
+    /// The number of remaining entries.
     pub(super) const fn remaining(&self) -> u32 {
         self.count
     }
@@ -316,7 +316,7 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// A body that can't be decoded although its checksum is right.
+/// A body that cannot be decoded although its checksum is valid.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Malformed;
 

@@ -53,7 +53,7 @@ impl From<Failure> for OpenError {
     }
 }
 
-/// The segment length that the options ask for.
+/// The configured segment length.
 fn segment_bytes(options: &Options) -> Result<u32, OpenError> {
     let bytes = options.segment_bytes.get();
     u32::try_from(bytes)
@@ -66,7 +66,7 @@ fn segment_bytes(options: &Options) -> Result<u32, OpenError> {
         })
 }
 
-/// Puts an empty log into a directory that has no identity file yet.
+/// Creates an empty log in a directory that has no identity file yet.
 ///
 /// The identity file is written after the first segment, so that a directory with an identity file
 /// and no segment is known to have lost it.
@@ -100,7 +100,7 @@ pub(crate) fn create(disk: &dyn Disk, options: &Options) -> Result<(), OpenError
     Ok(())
 }
 
-/// Removes the first segment if an earlier start was interrupted right after making it.
+/// Removes the first segment if an earlier start was interrupted right after creating it.
 fn remove_unused(disk: &dyn Disk, name: &str) -> Result<(), OpenError> {
     let file = disk
         .open(name)
@@ -292,21 +292,21 @@ fn check_header(
     }))
 }
 
-/// What all segments together say.
+/// The result of replaying all segments.
 struct Replayed {
-    /// How the last one ends.
+    /// The end of the last segment.
     stop: Stop,
-    /// Where the records of the others end.
+    /// The end offsets of the other segments' records.
     closed: BTreeMap<u64, u32>,
-    /// The good records at the end of the last one that nothing proves to be durable.
+    /// The valid records at the end of the last segment that are not known to be durable.
     tail: Vec<u8>,
 }
 
 /// Makes the end of the log durable before anything depends on it.
 ///
-/// What was read may be only in the operating system's cache. If a sync failed in the life before, it
-/// will stay there: Linux takes those pages for written, and a sync alone would report success. So
-/// the bytes that were checked are written once more.
+/// The data may be only in the page cache. If a sync failed before the restart, it stays there:
+/// Linux marks those pages clean, so a sync alone would report success. The verified bytes are
+/// therefore rewritten.
 fn write_again(last: &Segment, stop: &Stop, tail: &[u8]) -> Result<(), Failure> {
     last.file
         .forget_cache()
@@ -348,7 +348,7 @@ fn replay_all(
     unreachable!("the last segment has no next one")
 }
 
-/// A segment that isn't the last one ends exactly where the next one says.
+/// Checks that a closed segment ends exactly where the next one's header specifies.
 fn check_closed(segment: &Segment, stop: &Stop, expected: Ending) -> Result<(), CorruptError> {
     if stop.ending == expected {
         return Ok(());
@@ -365,7 +365,7 @@ fn check_closed(segment: &Segment, stop: &Stop, expected: Ending) -> Result<(), 
     })
 }
 
-/// The last segment may end in a torn write, but not before what is known to have been durable.
+/// Checks the last segment: it may end in a torn write, but not within data known to be durable.
 fn check_last(segment: &Segment, content: &[u8], stop: &Stop) -> Result<(), CorruptError> {
     let end = stop.ending.end;
     let evidence = match find_evidence(segment, content, end) {
@@ -401,8 +401,8 @@ fn recovered_groups(
 }
 
 impl BinaryLog {
-    /// Writes a record that makes the chain from here on different from all that was written
-    /// before: what a crash has left behind the end can never become part of it.
+    /// Writes a record that makes the checksum chain diverge from all earlier writes, so that
+    /// records left past the end by a crash can never become part of it.
     fn begin_opening(&mut self, number: u64) -> Result<(), OpenError> {
         let fail = |error| match error {
             WalError::Poisoned(cause) => match Arc::try_unwrap(cause) {

@@ -11,43 +11,43 @@ use crate::error::CorruptError;
 use crate::log::{Base, LogEntry, Recovered, Vote};
 use crate::shape::{BaseRule, Shape};
 
-/// What is known of one group, apart from the places of its entries.
+/// A group's state, apart from the locations of its entries.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
     pub(super) shape: Shape,
     pub(super) vote: Vote,
     pub(super) base: Base,
-    /// Segment of the record that last said the vote, and the base.
+    /// The segments with the latest vote and the latest base.
     pub(super) vote_segment: Option<u64>,
     pub(super) base_segment: Option<u64>,
 }
 
 impl Group {
-    /// The oldest segment that says something that is not said again later.
+    /// The oldest segment with state that no later record supersedes.
     pub(super) fn oldest_segment(&self) -> Option<u64> {
         self.vote_segment.into_iter().chain(self.base_segment).min()
     }
 }
 
-/// Everything that replaying has found so far.
+/// The state replayed so far.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
     pub(super) groups: BTreeMap<GroupId, Group>,
     pub(super) indexes: BTreeMap<GroupId, GroupIndex>,
     special: BTreeMap<GroupId, Vec<LogEntry>>,
     special_kinds: Vec<u8>,
-    /// How often the log had been opened before.
+    /// The number of earlier opens of the log.
     pub(super) openings: u64,
 }
 
-/// How the records of a segment end.
+/// The end of a segment's records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stop {
-    /// Offset after the last good record, and its link.
+    /// The offset after the last valid record, and its link.
     pub(super) ending: Ending,
-    /// Everything before this was durable, says a good record.
+    /// Everything before this offset was durable, according to a valid record.
     pub(super) synced: u32,
-    /// Bytes of a record that begins here but isn't whole.
+    /// The size of an incomplete record that starts here.
     pub(super) torn_bytes: u64,
 }
 
@@ -59,9 +59,9 @@ impl Replay {
         }
     }
 
-    /// Takes in the records of a segment up to the first that isn't whole or not linked.
+    /// Replays a segment's records up to the first that is incomplete or breaks the chain.
     ///
-    /// `content` is the segment's file from its start, perhaps only a part of it.
+    /// `content` is the segment's file, or a prefix of it.
     pub(super) fn segment(
         &mut self,
         segment: &Segment,
@@ -173,8 +173,8 @@ impl Replay {
         entries.is_exhausted().then_some(())
     }
 
-    /// What to hand out for each group. The error is a group whose log has a hole, with the index
-    /// that is missing.
+    /// The recovered state of each group. The error is a group whose log has a gap, and the missing
+    /// index.
     pub(super) fn recovered(&mut self) -> Result<BTreeMap<GroupId, Recovered>, (GroupId, u64)> {
         let mut all = BTreeMap::new();
         for (&id, group) in &self.groups {
@@ -201,10 +201,10 @@ fn offset(at: usize) -> u32 {
     u32::try_from(at).expect("segments are shorter than 4 GiB")
 }
 
-/// Looks behind the place where the good records end for a record that says that more than that was
-/// durable when it was written. If there is one, the end is no torn write but damage.
+/// Searches past the valid records for one whose durable offset exceeds `end`. If there is one, the
+/// tail is corrupt rather than torn.
 ///
-/// Answers where that record is and what it says was durable.
+/// Returns that record's offset and its durable offset.
 pub(super) fn find_evidence(segment: &Segment, content: &[u8], end: u32) -> Option<(u32, u32)> {
     let mut at = end as usize + ALIGNMENT;
     while let Some(bytes) = content.get(at..at + HEADER_BYTES) {

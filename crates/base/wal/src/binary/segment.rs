@@ -16,26 +16,26 @@ pub(super) const VERSION: u32 = 1;
 
 const MAGIC: [u8; 8] = *b"KONTIWAL";
 
-/// Where the log stood when a segment was begun.
+/// The end of the log at the time a segment was started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct Ending {
-    /// Offset after the last record of the segment before; 0 if there is none.
+    /// The offset after the previous segment's last record; 0 if there is none.
     pub(super) end: u32,
     /// Link of that record.
     pub(super) link: u32,
 }
 
-/// The start of a segment.
+/// A segment's header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct SegmentHeader {
     pub(super) identity: Identity,
     pub(super) sequence: u64,
     pub(super) previous: Ending,
-    /// Length of the file: a shorter one was cut.
+    /// The file's length. A shorter file was truncated.
     pub(super) bytes: u32,
 }
 
-/// Why bytes are no segment header.
+/// Why a segment header is invalid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum HeaderFault {
     Magic,
@@ -113,7 +113,7 @@ pub(super) struct Segment {
     /// Full path, for messages.
     pub(super) path: PathBuf,
     pub(super) salt: u32,
-    /// Length of the file: where its records must end at the latest.
+    /// The file's length, which its records must not exceed.
     pub(super) bytes: u32,
 }
 
@@ -133,7 +133,7 @@ pub(super) fn segment_sequence(name: &str) -> Option<u64> {
         .filter(|&sequence| segment_name(sequence) == name)
 }
 
-/// The name of a file kept for a later segment.
+/// The name of a spare file.
 pub(super) fn spare_name(number: u64) -> String {
     format!("spare-{number:016x}.wal")
 }

@@ -19,12 +19,12 @@ use crate::limits::{
 use crate::log::{Append, Base, LogEntry};
 use crate::shape::BaseRule;
 
-/// Encoded records that are not yet written, and how to forget them.
+/// Encoded records that are not yet written, with their undo log.
 #[derive(Debug, Default)]
 pub(super) struct Staged {
     buffer: Vec<u8>,
     records: Vec<StagedRecord>,
-    /// What the groups looked like before, in the order of the changes.
+    /// The groups' previous states, in the order of the changes.
     undo: Vec<(GroupId, Option<Group>)>,
 }
 
@@ -54,7 +54,7 @@ impl Staged {
         self.undo.clear();
     }
 
-    /// Encodes a record; its header is filled in when its place is known.
+    /// Encodes a record; its header is filled in once its position is known.
     fn push(&mut self, part: &Part<'_>) -> Result<(), WalError> {
         let body_bytes = part.body_bytes();
         let bytes = record_bytes(body_bytes);
@@ -154,7 +154,7 @@ impl BinaryLog {
         })
     }
 
-    /// Encodes the record of a compaction, unless there is nothing to compact.
+    /// Stages the record of a compaction, unless there is nothing to compact.
     pub(super) fn stage_compaction(&mut self, id: GroupId, base: &Base) -> Result<(), WalError> {
         let Some(group) = self
             .groups
@@ -183,7 +183,7 @@ impl BinaryLog {
         })
     }
 
-    /// Encodes the record that makes all others of a group void, if there are any.
+    /// Stages a record that invalidates a group's earlier records, if there are any.
     pub(super) fn stage_forgetting(&mut self, id: GroupId) -> Result<(), WalError> {
         let Some(group) = self.groups.remove(&id) else {
             return Ok(());
@@ -199,8 +199,7 @@ impl BinaryLog {
         })
     }
 
-    /// Encodes a record that says everything about a group again, so that no older segment is
-    /// needed for it.
+    /// Stages a record that repeats a group's live state, so that it needs no older segment.
     pub(super) fn stage_carried(
         &mut self,
         id: GroupId,
@@ -225,7 +224,7 @@ impl BinaryLog {
         })
     }
 
-    /// Forgets what was staged.
+    /// Discards the staged records and undoes their effects.
     pub(super) fn unstage(&mut self) {
         while let Some((id, before)) = self.staged.undo.pop() {
             match before {
@@ -236,7 +235,7 @@ impl BinaryLog {
         self.staged.clear();
     }
 
-    /// Puts everything staged on the disk: one write, unless a segment fills up in between.
+    /// Writes all staged records: one write, unless a segment fills up.
     pub(super) fn write_staged(&mut self, reserve: Reserve) -> Result<(), WalError> {
         self.reserve(reserve)?;
         let mut from = 0;
@@ -285,7 +284,7 @@ impl BinaryLog {
         self.pool.segment_bytes().max(SEGMENT_HEADER_BYTES + record)
     }
 
-    /// The end of the staged records, from one on, that fit the active segment.
+    /// The end of the run of staged records, starting at `from`, that fits the active segment.
     fn fitting(&self, from: usize) -> usize {
         let mut room = self.active.segment.bytes - self.active.ending.end;
         let records = &self.staged.records[from..];
@@ -337,7 +336,7 @@ impl BinaryLog {
         Ok(())
     }
 
-    /// Tells the readers, and notes which segment says what.
+    /// Publishes records to the readers, and tracks which segments hold live state.
     fn index_records(&mut self, range: Range<usize>) {
         let sequence = self.active.segment.sequence;
         let mut offset = self.active.ending.end;
@@ -365,7 +364,7 @@ impl BinaryLog {
         }
     }
 
-    /// Makes the active segment durable, once and for all, and begins the next one.
+    /// Syncs and closes the active segment, and starts the next one.
     pub(super) fn rotate(&mut self, segment_bytes: u32) -> Result<(), WalError> {
         self.sync_file()?;
         let header = SegmentHeader {
@@ -387,7 +386,7 @@ impl BinaryLog {
         Ok(())
     }
 
-    /// Makes everything written durable and leaves a mark behind it that says so.
+    /// Syncs all writes, and appends a mark that records the durable offset.
     pub(super) fn sync_active(&mut self) -> Result<(), WalError> {
         if self.active.synced == self.active.ending.end {
             return Ok(());

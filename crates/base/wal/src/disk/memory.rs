@@ -11,23 +11,23 @@ use stdx::Prng;
 
 use super::{Disk, DiskFile, parent};
 
-/// What a disk may keep or lose in one piece.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 
 /// The effect of a power loss on unsynced data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum CrashPlan {
-    /// Nothing.
+    /// All of it is lost.
     LoseUnsynced,
-    /// Everything.
+    /// All of it survives.
     KeepUnsynced,
-    /// Any subset of the sectors of any subset of the writes, and any subset of the creations,
-    /// renames and removals: what a disk leaves that writes in an order of its own.
+    /// Any subset of the sectors of any subset of the writes survives, and any subset of the
+    /// creations, renames and removals. Models a disk that reorders writes.
     Sectors {
         /// Chooses the subset.
         seed: u64,
     },
-    /// All writes to some point, and the next one cut at any byte.
+    /// A prefix of the writes survives, and the next write is torn at any byte.
     Torn {
         /// Chooses the point.
         seed: u64,
@@ -44,9 +44,9 @@ pub enum CrashPlan {
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<State>>,
-    /// Rung when a stall ends.
+    /// Notified when a stall ends.
     notifier: Arc<Condvar>,
-    /// Where it says that it is.
+    /// The path to report in messages.
     root: Option<PathBuf>,
 }
 
@@ -66,12 +66,12 @@ struct State {
     sync_delay: Duration,
 }
 
-/// A change of a directory that isn't synced yet.
+/// An unsynced change to a directory.
 #[derive(Clone, Debug)]
 enum NameChange {
     Set(usize),
     Remove,
-    /// A file gets another name: this file, even if a crash had left another one under the old name.
+    /// Renames this file, even if a crash leaves a different one under the old name.
     Rename {
         from: String,
         id: usize,
@@ -83,7 +83,7 @@ struct FileState {
     live: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<(usize, Vec<u8>)>,
-    /// A sync failed: nothing more reaches the disk until the cache is forgotten.
+    /// A sync failed: nothing more reaches the disk until the cache is dropped.
     is_stuck: bool,
 }
 
@@ -94,7 +94,7 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// An empty disk that stands in for a directory: messages name files there.
+    /// An empty disk that reports its paths as being under `root`.
     #[must_use]
     pub fn at(root: &Path) -> Self {
         Self {
@@ -103,14 +103,14 @@ impl MemoryDisk {
         }
     }
 
-    /// Every operation that changes the disk, from the one with this number on, fails, and the
-    /// operation itself may be half done. See [`MemoryDisk::operations`].
+    /// Fails every mutating operation from this number on. That operation may be partly applied.
+    /// See [`MemoryDisk::operations`].
     pub fn crash_at(&self, operation: u64) {
         self.lock().crash_at = Some(operation);
     }
 
-    /// The one operation with this number fails and does nothing; if it is a sync, what it was to make
-    /// durable never will be.
+    /// Fails only the operation with this number, without effect. If it is a sync, its data never
+    /// becomes durable.
     pub fn fail_at(&self, operation: u64, kind: io::ErrorKind) {
         self.lock().fail_at = Some((operation, kind));
     }
@@ -120,18 +120,18 @@ impl MemoryDisk {
         self.lock().capacity_bytes = bytes;
     }
 
-    /// From now on every sync fails, and what it was to make durable never will be; `None` ends that.
+    /// Fails every later sync, whose data never becomes durable. `None` turns that off.
     pub fn fail_syncs(&self, kind: Option<io::ErrorKind>) {
         self.lock().fail_syncs = kind;
     }
 
-    /// From now on every sync waits until this is called with `false`.
+    /// Blocks every sync until this is called with `false`.
     pub fn stall(&self, stalled: bool) {
         self.lock().stalled = stalled;
         self.notifier.notify_all();
     }
 
-    /// From now on every sync takes so much longer.
+    /// Adds a delay to every later sync.
     pub fn delay_syncs(&self, delay: Duration) {
         self.lock().sync_delay = delay;
     }
@@ -158,7 +158,7 @@ impl MemoryDisk {
             .map_or_else(Vec::new, |&id| state.files[id].live.clone())
     }
 
-    /// Puts a file there, durably.
+    /// Writes a file durably.
     pub fn put(&self, name: &str, content: &[u8]) {
         let mut state = self.lock();
         let id = state.files.len();
@@ -226,8 +226,8 @@ impl MemoryDisk {
 }
 
 impl State {
-    /// Counts a changing operation. `Ok(true)`: do it; `Ok(false)`: do it and fail (a crash in the
-    /// middle of it).
+    /// Counts a mutating operation. `Ok(true)`: perform it. `Ok(false)`: perform it and fail, as if
+    /// a crash interrupted it.
     fn begin(&mut self) -> io::Result<bool> {
         let number = self.operations;
         self.operations += 1;
@@ -243,7 +243,7 @@ impl State {
         }
     }
 
-    /// Whether the next operation, a sync, is to fail.
+    /// The error to inject into the next operation, a sync.
     fn sync_failure(&self) -> Option<io::ErrorKind> {
         let at_number = self.fail_at.filter(|(at, _)| *at == self.operations);
         self.fail_syncs.or_else(|| at_number.map(|(_, kind)| kind))

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use super::{Disk, DiskFile};
 
-/// A directory of the operating system.
+/// A directory in the real file system.
 #[derive(Debug)]
 pub struct RealDisk {
     root: PathBuf,
 }
 
 impl RealDisk {
-    /// The directory `root`, made with all its parents if it isn't there.
+    /// Opens the directory `root`, creating it and its parents if needed.
     ///
     /// # Errors
     ///

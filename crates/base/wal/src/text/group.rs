@@ -33,7 +33,7 @@ pub(super) fn metadata_name(group: GroupId) -> String {
     format!("{}/metadata.txt", group_dir(group))
 }
 
-/// Makes the files of a new group: first the log's, then the metadata's.
+/// Creates the files of a new group: first the log, then the metadata.
 pub(super) fn create_group(
     disk: &dyn Disk,
     group: GroupId,
@@ -48,8 +48,10 @@ pub(super) fn create_group(
     Ok((file, metadata))
 }
 
-/// Removes the files of a group; its directory stays. Whatever a crash leaves is a group or none: a log without entries
-/// first, then one without metadata, which is one whose making was interrupted.
+/// Removes a group's files, but not its directory.
+///
+/// A crash leaves a valid group or none: the log is emptied first, and a log without metadata
+/// counts as an interrupted creation.
 pub(super) fn remove_group(disk: &dyn Disk, group: GroupId) -> io::Result<()> {
     replace_file(disk, &log_name(group), &[])?;
     disk.remove(&metadata_name(group))?;
@@ -86,7 +88,7 @@ pub(super) fn write_metadata(
     replace_file(disk, &metadata_name(group), text.as_bytes())
 }
 
-/// What a metadata file says; `None` if it is damaged.
+/// Parses a metadata file; `None` if it is corrupt.
 pub(super) fn parse_metadata(content: &[u8]) -> Option<(LogIndex, Vote, Base)> {
     let (commit, content) = content.split_at_checked(commit_line(LogIndex::ZERO).len())?;
     // Whatever stands here is overwritten soon.
@@ -128,7 +130,7 @@ pub(super) struct LogFile {
     pub(super) base: LogIndex,
     pub(super) last: LogIndex,
     points: Vec<Point>,
-    /// After the last line, and its checksum.
+    /// The offset after the last line, and that line's checksum.
     pub(super) end: u64,
     pub(super) link: u32,
 }
@@ -153,7 +155,7 @@ impl LogFile {
         }
     }
 
-    /// Takes in a line that was put at the end.
+    /// Indexes an appended line.
     pub(super) fn push(&mut self, index: LogIndex, line_bytes: usize, link: u32) {
         let near = self
             .points
@@ -282,9 +284,8 @@ impl Group {
         Ok(())
     }
 
-    /// Makes the lines that were found at a start durable; `tail` are those that may not be. They
-    /// are written once more, because after a failed sync the operating system has them in its cache
-    /// and takes them for written.
+    /// Makes recovered lines durable; `tail` holds those that may not be. They are rewritten,
+    /// because after a failed sync the page cache holds them as clean pages.
     pub(super) fn write_again(&mut self, tail: &[u8]) -> io::Result<()> {
         self.log.file.forget_cache()?;
         if !tail.is_empty() {
@@ -295,7 +296,7 @@ impl Group {
         self.sync()
     }
 
-    /// Makes all lines durable and says so in the file.
+    /// Syncs all lines and appends a mark that records the durable offset.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if self.dirty {
             self.log.file.sync_data()?;
@@ -333,7 +334,7 @@ fn kept_lines(
     Ok(kept)
 }
 
-/// The directory that must be synced when a group's files change their names.
+/// Syncs a group's directory, as required after its files are renamed.
 pub(super) fn sync_group_dir(disk: &dyn Disk, group: GroupId) -> io::Result<()> {
     disk.sync_dir(parent(&log_name(group)))
 }

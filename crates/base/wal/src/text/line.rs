@@ -17,20 +17,20 @@ use stdx::{GroupId, LogIndex, Term};
 use super::payload::{EntryText, PayloadText, plain, unescape};
 use crate::log::LogEntry;
 
-/// Stands behind the last line when everything is durable. It is shorter than any line of an entry,
-/// so that none of it is left when one takes its place.
+/// The mark that follows the last line when everything is durable. It is shorter than any entry's
+/// line, so the next entry overwrites all of it.
 pub(super) fn mark(end: u64) -> String {
     format!(". {end}\n")
 }
 
-/// What the first line of a group's file is chained to.
+/// The checksum seed of a group's first line.
 pub(super) fn first_link(group: GroupId) -> u32 {
     crc32c(&group.get().to_le_bytes())
 }
 
-/// Appends the line of an entry; answers its checksum.
+/// Appends an entry's line and returns its checksum.
 ///
-/// `durable` is where the line begins, if all before that is known to be durable.
+/// `durable` is the line's offset, if everything before it is known to be durable.
 pub(super) fn write_line(
     out: &mut Vec<u8>,
     entry: &LogEntry,
@@ -60,7 +60,7 @@ pub(super) fn seal_line(out: &mut Vec<u8>, start: usize, link: u32, durable: Opt
     link
 }
 
-/// The entry as the owner shows it if that can be read back, else escaped.
+/// The owner's rendering of the entry if it round-trips, otherwise the escaped payload.
 fn shown(entry: &LogEntry, payloads: &dyn PayloadText) -> EntryText {
     let own = payloads.render(entry.kind, &entry.payload).filter(|shown| {
         let fits = begins_with_a_word(&shown.text)
@@ -76,7 +76,7 @@ fn shown(entry: &LogEntry, payloads: &dyn PayloadText) -> EntryText {
     })
 }
 
-/// A text that doesn't can't be told from an escaped payload or the mark.
+/// Whether a text begins with a word, which distinguishes it from an escaped payload and the mark.
 fn begins_with_a_word(text: &str) -> bool {
     let word = text.split(' ').next().unwrap_or_default();
     word.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -85,18 +85,18 @@ fn begins_with_a_word(text: &str) -> bool {
             .all(|char| char.is_ascii_alphanumeric() || char == '-' || char == '_')
 }
 
-/// A line with the right checksum.
+/// A line with a valid checksum.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line<'a> {
-    /// Everything before what the writer added about the file.
+    /// The line without its durable offset and checksum.
     pub(super) text: &'a str,
     pub(super) link: u32,
-    /// What it says was durable.
+    /// The durable offset that the line records.
     pub(super) durable: Option<u64>,
 }
 
 impl<'a> Line<'a> {
-    /// A line without its line feed; `None` if it isn't whole or doesn't follow on `link`.
+    /// Parses a line without its line feed; `None` if it is incomplete or does not chain to `link`.
     pub(super) fn parse(line: &'a [u8], link: u32) -> Option<Self> {
         const DIGITS: usize = 8;
         let line = str::from_utf8(line).ok()?;
@@ -118,7 +118,7 @@ impl<'a> Line<'a> {
         })
     }
 
-    /// What stands before the term, the term, the index, and the note.
+    /// The entry's text, term, index and note.
     fn fields(&self) -> Option<(&'a str, Term, LogIndex, &'a str)> {
         let (entry, rest) = self.text.rsplit_once(" #")?;
         let (index, note) = rest.split_once(' ').unwrap_or((rest, ""));
@@ -152,10 +152,10 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Whether anything from a bad line on says that more than `end` bytes of the file were durable.
+/// Searches from an invalid line on for evidence that more than `end` bytes were durable.
 ///
-/// Line feeds may be damaged too, so what a line claims counts wherever in it the claim stands, but
-/// only if it speaks of what comes before itself.
+/// Line feeds may be corrupt too, so a durable offset counts wherever its line starts, but only if
+/// it refers to data before itself.
 pub(super) fn find_evidence(content: &[u8], end: usize) -> Option<usize> {
     let mut start = end;
     for line in content[end..].split_inclusive(|&byte| byte == b'\n') {
@@ -169,7 +169,7 @@ pub(super) fn find_evidence(content: &[u8], end: usize) -> Option<usize> {
     None
 }
 
-/// What the end of a line says was durable.
+/// The durable offset at the end of a line.
 fn claim(line: &[u8]) -> Option<usize> {
     let number = |digits: &[u8]| str::from_utf8(digits).ok()?.parse::<usize>().ok();
     let digits = line

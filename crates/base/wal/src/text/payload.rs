@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// An entry as a person reads it, and what that leaves out.
+/// An entry's human-readable text, and the extra data needed to parse it back.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct EntryText {
     /// One line that begins with a word: an ASCII letter, then letters, digits, `-` and `_`.
@@ -16,14 +16,13 @@ pub struct EntryText {
 
 /// Renders entries as human-readable text, and parses them back.
 ///
-/// An implementation may give up on any entry: the writer checks that what was rendered can be
-/// read back, and otherwise shows the kind's number and the payload escaped, so nothing is ever
-/// lost.
+/// An implementation may decline any entry. The writer checks that the text round-trips, and
+/// otherwise writes the kind's number and the escaped payload, so nothing is lost.
 pub trait PayloadText: Send + Sync + fmt::Debug {
-    /// The entry's line; `None` if it can't be shown in its own way.
+    /// Renders an entry; `None` if it has no custom rendering.
     fn render(&self, kind: u8, payload: &[u8]) -> Option<EntryText>;
 
-    /// The kind and the payload that were rendered so.
+    /// The inverse of `render`: returns the kind and the payload.
     fn parse(&self, text: &str, note: &str) -> Option<(u8, Bytes)>;
 }
 
@@ -42,7 +41,7 @@ impl PayloadText for EscapedText {
     }
 }
 
-/// What is shown of an entry that has no text of its own: the number of its kind, and the payload.
+/// The fallback rendering of an entry: the number of its kind, and the payload.
 pub(crate) fn plain(kind: u8, payload: &[u8]) -> String {
     if payload.is_empty() {
         kind.to_string()

@@ -13,8 +13,8 @@ use crate::error::{CorruptError, ReadError};
 use crate::limits::READ_BYTES;
 use crate::log::{LogEntry, LogReader};
 
-/// The files of all groups as of the last write. A reader works on the file that it found, even
-/// when that is replaced meanwhile.
+/// The files of all groups as of the last write. A reader keeps using its file even if that is
+/// replaced concurrently.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     files: RwLock<BTreeMap<GroupId, Arc<LogFile>>>,
@@ -97,7 +97,7 @@ impl LogReader for TextReader {
 #[derive(Debug)]
 struct Lines<'a> {
     log: &'a LogFile,
-    /// Of the next line.
+    /// The offset of the next line.
     offset: u64,
     link: u32,
     buffer: Vec<u8>,

@@ -122,20 +122,20 @@ fn recovered(group: &Group, special: Vec<LogEntry>) -> Recovered {
     }
 }
 
-/// A group as its files say.
+/// A group as recovered from its files.
 #[derive(Debug)]
 struct FoundGroup {
     group: Group,
     special: Vec<LogEntry>,
-    /// Bytes of an unfinished write.
+    /// Bytes of a torn write.
     torn: u64,
-    /// The file has lines that don't count any more.
+    /// The file has obsolete lines.
     stale: bool,
-    /// The lines at the end that nothing proves to be durable.
+    /// The trailing lines that are not known to be durable.
     tail: Vec<u8>,
 }
 
-/// What a group's metadata file says.
+/// The contents of a group's metadata file.
 #[derive(Debug)]
 struct Metadata {
     file: Arc<dyn DiskFile>,
@@ -144,10 +144,10 @@ struct Metadata {
     base: Base,
 }
 
-/// An open file and all that is in it.
+/// An open file and its contents.
 type WithContent = (Arc<dyn DiskFile>, Vec<u8>);
 
-/// Reading the files of one group.
+/// The reader of one group's files.
 #[derive(Clone, Copy, Debug)]
 struct Reading<'a> {
     disk: &'a dyn Disk,
@@ -156,7 +156,7 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// The group; `None` if making it was interrupted.
+    /// Recovers the group; `None` if its creation was interrupted.
     fn group(self, special_kinds: &[u8]) -> Result<Option<FoundGroup>, OpenError> {
         let metadata = self.file(&metadata_name(self.id))?;
         let log = self.file(&log_name(self.id))?;
@@ -358,7 +358,7 @@ fn line_at(content: &[u8], start: usize) -> Option<&[u8]> {
         .map(|count| &rest[..count])
 }
 
-/// The beginning of something damaged, for a message.
+/// An excerpt of corrupt data, for a message.
 fn shown(bytes: &[u8]) -> Box<str> {
     const SHOWN_BYTES: usize = 100;
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES)]);

@@ -11,13 +11,13 @@ use crate::paced_sync::PacedSync;
 /// Puts a stored value under a stored key, or a tombstone.
 type PutStored<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> fjall::Result<()> + 'a;
 
-/// Takes the records of a change, in ascending order of their keys.
+/// Receives the records of a change, in ascending key order.
 pub(crate) struct Sink<'a> {
     disk: &'a Disk,
     key: Vec<u8>,
     write: &'a mut PutStored<'a>,
     paced_sync: PacedSync,
-    /// There is no time to leave the disk to others.
+    /// Skip the pauses that leave disk bandwidth to other writers.
     pub(crate) hurries: bool,
 }
 
@@ -47,7 +47,7 @@ impl Sink<'_> {
         self.put_stored(&parts, exists.then_some(&[]))
     }
 
-    /// Comes last.
+    /// Writes the summary, which must come last.
     pub(crate) fn put_summary(&mut self, summary: &[u8]) -> Result<(), EngineError> {
         self.put_stored(&[&self.disk.own_key(KIND_SUMMARY)], Some(summary))
     }
@@ -65,7 +65,7 @@ impl Sink<'_> {
 }
 
 impl Disk {
-    /// Takes from the budget.
+    /// Charges bytes to the test budget.
     fn spend(&self, bytes: usize) -> Result<(), EngineError> {
         let left = self.budget.load(Ordering::Relaxed);
         if left == u64::MAX {
@@ -83,8 +83,8 @@ impl Disk {
         }
     }
 
-    /// Changes records atomically and durably: `fill` puts them, and says what the
-    /// state is with them; if it says `None`, nothing is changed.
+    /// Changes records atomically and durably. `fill` writes them and returns the resulting state,
+    /// or `None` to abort.
     pub(crate) fn change(
         &self,
         fill: impl FnOnce(&mut Sink<'_>) -> Result<Option<Saved>, EngineError>,

@@ -29,7 +29,7 @@ const BATCH_BYTES: usize = 8 << 20;
 pub(crate) struct Build {
     phase: Phase,
     tree: Tree,
-    /// Keys that the tree lacks yet.
+    /// Keys not yet merged into the tree.
     batch: KeyLog,
     /// Keys for which memory has a tombstone or a saved reply.
     absent: KeyLog,

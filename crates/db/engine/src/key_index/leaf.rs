@@ -17,7 +17,7 @@ const LEAF_BYTES: usize = 32 << 10;
 
 const BUFFER_SHARE: usize = 8;
 
-/// Stands for a length that follows in two bytes.
+/// Escape value: the length follows in two bytes.
 const LONG: u8 = u8::MAX;
 
 const _: () = assert!(LEAF_BYTES + KEY_BYTES_MAX + 6 <= EXTENT_BYTES);

@@ -2,7 +2,7 @@
 
 use super::Store;
 
-/// Where to find an entry that changed: slot and hash, ten bytes without padding.
+/// The location of a changed entry: slot and hash, ten bytes without padding.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Changed {
     slot: [u8; 2],
@@ -27,8 +27,8 @@ impl Changed {
     }
 }
 
-/// All that changed in an epoch, in pieces: one vector would at times copy millions of
-/// elements while readers wait, and have room for twice as many as it holds.
+/// The changes of an epoch, in chunks. A single vector would copy millions of elements on growth
+/// while readers wait, and could be half empty.
 pub(crate) type ChangedList = Vec<Vec<Changed>>;
 
 /// The length of a chunk.

@@ -1,4 +1,4 @@
-//! Writes that change a part of a record where it is, unless a checkpoint needs its old image.
+//! In-place updates of part of a record, used unless a checkpoint needs its old image.
 
 use kv_core::{Meta, Patch, Splice, Table};
 
