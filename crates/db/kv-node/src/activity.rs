@@ -1,7 +1,7 @@
 //! The traffic, clients and slow commands of a node's frontends, for the console and `kontiki top`.
 //!
-//! Frontends do not import each other. Each one registers a [`Reporter`], which is asked only when
-//! an operator looks.
+//! Frontends do not import each other. Each one registers a [`Reporter`], which is queried only on
+//! an operator's request.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

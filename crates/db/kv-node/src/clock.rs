@@ -1,8 +1,8 @@
 //! The two clocks of a node.
 //!
-//! Everything that the protocol measures (elections, leases, deadlines) runs on a monotonic clock
-//! that goes on while the machine sleeps, because a lease that slept through its end must be over.
-//! The time of day only helps to agree on a date; see `timekeeping`.
+//! Elections, leases and deadlines use a monotonic clock that includes suspend time, because a
+//! lease must expire even while the machine sleeps. The wall clock is used only to agree on a date;
+//! see `timekeeping`.
 
 pub(crate) mod watch;
 
@@ -14,7 +14,7 @@ use stdx::Instant;
 
 pub(crate) use watch::Reading;
 
-/// Now, on the clock that leases and elections use. All threads of a process see the same clock.
+/// The current time on the monotonic clock of leases and elections, common to all threads.
 pub(crate) fn now() -> Instant {
     // Boot time, not monotonic time: it counts suspension, and costs the same (vDSO).
     Instant::from_nanos(nanos(ClockId::Boottime))
@@ -27,11 +27,11 @@ fn nanos(clock: ClockId) -> u64 {
     seconds * 1_000_000_000 + nanos
 }
 
-/// How far apart the readings of several clocks may be to count as taken at one moment.
+/// The maximum spread of clock readings that count as simultaneous.
 const READING_SPAN: Duration = Duration::from_micros(100);
 const READING_ATTEMPTS: usize = 3;
 
-/// All clocks at one moment; `None` if this thread was interrupted each time.
+/// Reads all clocks simultaneously; `None` if this thread was preempted in every attempt.
 pub(crate) fn reading() -> Option<Reading> {
     (0..READING_ATTEMPTS).find_map(|_| {
         let before = now();
@@ -42,7 +42,7 @@ pub(crate) fn reading() -> Option<Reading> {
     })
 }
 
-/// Zero before 1970.
+/// Nanoseconds since 1970; zero before.
 pub(crate) fn wall_nanos() -> u64 {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -116,11 +116,11 @@ pub struct Config {
     /// The clock with error bounds, used only by a lease policy that measures true time. Default:
     /// the system's.
     pub bounded_clock: Arc<dyn BoundedClock>,
-    /// By how many milliseconds this node's time of day is taken to be ahead: for tests of wrong
-    /// clocks. Default 0.
+    /// An offset in milliseconds that is added to this node's wall clock, for tests of clock skew.
+    /// Default 0.
     pub clock_error_ms: Arc<AtomicI64>,
-    /// Keeps the log here rather than in files of the data directory: for tests of disks that
-    /// fail. Default none.
+    /// A disk for the log in place of the data directory, for fault injection in tests. Default
+    /// none.
     pub log_disk: Option<Arc<dyn wal::disk::Disk>>,
 }
 
@@ -135,8 +135,8 @@ pub enum Cluster {
     Embedded,
     /// A cluster whose first members all start with the same name and list.
     Static {
-        /// The name, which the cluster's id is computed from. Clusters with different names refuse
-        /// to talk to each other, so give each one of its own.
+        /// The name, from which the cluster's id is derived. Clusters with different names reject
+        /// each other's connections, so give each a unique name.
         name: String,
         /// The founding members, including this node: id and gRPC address (`host:port`).
         peers: BTreeMap<NodeId, String>,
@@ -154,7 +154,7 @@ pub enum LogFormat {
     /// Checksummed binary records in segments: fast.
     #[default]
     Binary,
-    /// Lines that a person can read: for learning and for small data.
+    /// Human-readable lines: for learning and for small data.
     Text,
 }
 
@@ -237,7 +237,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks that the fields make sense, each and together.
+    /// Validates the fields, individually and in combination.
     ///
     /// # Errors
     ///
@@ -286,7 +286,8 @@ impl Config {
         Ok(Valid(self))
     }
 
-    /// The address that this node tells its peers, given the one that `listen` was bound to.
+    /// The address that this node advertises to its peers, given the one that `listen` was bound
+    /// to.
     ///
     /// That is `advertise`, if set; else the node's own entry in the peer list, unless `listen`
     /// shows that the node has moved; else `listen`, by IP address unless the node's certificate
@@ -357,12 +358,12 @@ fn check_address(field: &'static str, address: &str) -> Result<(), ConfigError> 
     }
 }
 
-/// A configuration that was checked.
+/// A validated configuration.
 #[derive(Clone, Debug)]
 pub struct Valid<T>(T);
 
 impl<T> Valid<T> {
-    /// The configuration, to be changed and checked again.
+    /// Unwraps the configuration, which must be validated again after a change.
     #[must_use]
     pub fn into_inner(self) -> T {
         self.0
@@ -380,13 +381,13 @@ impl<T> Deref for Valid<T> {
 /// An invalid configuration.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum ConfigError {
-    /// Zero is no node.
+    /// The node id is zero.
     #[error("a node id must be 1 or more")]
     NodeId,
-    /// Not an address.
+    /// An address is invalid.
     #[error("{field}: {address:?} is not an address; write host:port")]
     Address {
-        /// Which field.
+        /// The field.
         field: &'static str,
         /// The configured address.
         address: Box<str>,
@@ -406,7 +407,7 @@ pub enum ConfigError {
     /// A limit is zero, which would prevent all progress.
     #[error("{field} must be above zero")]
     Zero {
-        /// Which field.
+        /// The field.
         field: &'static str,
     },
     /// This release has no such feature level.
@@ -416,7 +417,7 @@ pub enum ConfigError {
         Feature::LEVEL_MAX
     )]
     FeatureLevel,
-    /// The consensus core's part is wrong.
+    /// The Raft configuration is invalid.
     #[error("raft: {0}")]
     Raft(#[from] raft::ConfigError),
 }

@@ -1,11 +1,11 @@
-//! The data directory: whose it is, and the small files in it.
+//! The data directory: its lock, its identity and its metadata files.
 //!
 //! ```text
 //! LOCK          held while a node runs here
-//! IDENTITY      format version, cluster, node, first voters, the directory's own number, promises,
+//! IDENTITY      format version, cluster, node, first voters, directory id, lease promise,
 //!               feature levels (text)
 //! PEERS         addresses of nodes (text; see transport/book.rs)
-//! STORES        the numbers of other members' directories (text; see transport/stores.rs)
+//! STORES        the ids of other members' directories (text; see transport/stores.rs)
 //! wal/          the log
 //! engine/       the state machine
 //! snapshots/    snapshots being sent and received
@@ -31,17 +31,16 @@ const LAYOUT_VERSION: u32 = 1;
 /// The version with feature levels, which locks out releases that predate them.
 const LAYOUT_VERSION_WITH_LEVELS: u32 = 2;
 
-/// Whose directory it is.
+/// The owner of a data directory.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Identity {
     pub(crate) cluster: u64,
     pub(crate) node: NodeId,
-    /// The first voters of the cluster, decided for ever when this node first started; none if it
-    /// joined later.
+    /// The cluster's initial voters, fixed at this node's first start; empty if it joined later.
     pub(crate) voters: Vec<NodeId>,
-    /// The node asked to join and has no vote yet.
+    /// The node has asked to join and is not a voter yet.
     pub(crate) joining: bool,
-    /// A random number by which others know this directory; zero in one that has none yet.
+    /// The directory's random id, by which peers recognize it; zero if it has none yet.
     pub(crate) store: u64,
     /// The longest time for which this node may have promised a leader not to vote for another.
     pub(crate) promise: Duration,
@@ -57,7 +56,7 @@ pub(crate) struct DataDir {
 }
 
 impl DataDir {
-    /// Makes the directory if necessary, and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub(crate) fn open(path: &Path) -> Result<Self, StartError> {
         let failed = |action: &'static str, at: &Path| {
             let at = at.to_path_buf();
@@ -104,7 +103,7 @@ impl DataDir {
         Ok(self.identity.read()?.map(|(identity, _)| identity))
     }
 
-    /// Gives a new directory its owner.
+    /// Writes the identity of a new directory.
     pub(crate) fn create_identity(
         &self,
         identity: &Identity,
@@ -273,8 +272,8 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
     Ok((identity, levels))
 }
 
-/// Where a group's engine and snapshots are. Those of the home group are where they were when it was the
-/// only one.
+/// The directory of a group's engine and snapshots. The home group keeps the location that it had
+/// before sharding.
 pub(crate) fn group_dir(data_dir: &Path, group: GroupId) -> PathBuf {
     if group == HOME_GROUP {
         data_dir.to_path_buf()

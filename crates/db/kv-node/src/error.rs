@@ -15,7 +15,7 @@ pub enum StartError {
     /// The address cannot be bound.
     #[error("no port for gRPC clients and other nodes")]
     Listen(#[source] listen::Error),
-    /// Another process works in the directory.
+    /// Another process is using the directory.
     #[error("the data directory {} is in use by another process; stop it or choose another directory", dir.display())]
     DirectoryInUse {
         /// The directory.
@@ -89,7 +89,7 @@ pub enum StartError {
         dir: PathBuf,
         /// The state machine's applied index.
         applied: stdx::LogIndex,
-        /// Where the log ends.
+        /// The log's last index.
         last: stdx::LogIndex,
     },
     /// The storage engine can't be opened.
@@ -97,7 +97,7 @@ pub enum StartError {
     Engine {
         /// The directory.
         dir: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: engine::EngineError,
     },
@@ -116,7 +116,7 @@ pub enum StartError {
     /// The cluster refused to add this node.
     #[error("could not join: {reason}")]
     Join {
-        /// Why.
+        /// The reason.
         reason: Box<str>,
     },
     /// An I/O error.
@@ -124,7 +124,7 @@ pub enum StartError {
     Io {
         /// The failed operation.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's error.
         #[source]

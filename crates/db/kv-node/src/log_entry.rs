@@ -39,7 +39,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> LogEntry {
     }
 }
 
-/// The entry that was written; `None` if it can't be understood.
+/// Decodes a stored entry; `None` if its format is unknown or invalid.
 pub(crate) fn decode_entry(entry: LogEntry) -> Option<Entry> {
     let LogEntry {
         index,

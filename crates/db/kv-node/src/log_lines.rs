@@ -1,4 +1,4 @@
-//! The log as lines that a person reads and a node reads back: `SET name1 Jaggu 1`.
+//! Renders and parses the entries of the text log: `SET name1 Jaggu 1`.
 
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules, take_payload_header};
@@ -11,11 +11,11 @@ use wal::{EntryText, PayloadText, escape, unescape};
 use crate::log_entry::{KIND_DATA, KIND_MEMBERSHIP, KIND_NOOP};
 use crate::log_text::{describe_migration, describe_part, describe_restore, members};
 
-/// What the entry that a leader begins its term with is called.
+/// The text of the no-op entry with which a leader begins its term.
 pub(crate) const NOOP: &str = "NO-OP";
 const MEMBERS: &str = "MEMBERS";
 
-/// Stands between the operations of an entry that has several. In keys and values `;` is escaped.
+/// Separates the operations of an entry. In keys and values `;` is escaped.
 const SEPARATOR: &str = " ; ";
 
 /// Renders entries as Redis commands, one entry per line.
@@ -53,7 +53,7 @@ impl PayloadText for LogLines {
     }
 }
 
-/// The operations of an entry's payload, one by one; `None` if it isn't understood.
+/// Renders each operation of a payload; `None` if it cannot be decoded.
 pub(crate) fn operations(payload: &[u8]) -> Option<Vec<String>> {
     let mut rest = payload;
     take_payload_header(&mut rest).ok()?;
@@ -107,7 +107,7 @@ fn parse_header(note: &str) -> Option<PayloadHeader> {
     Some(PayloadHeader { rules, stamp })
 }
 
-/// The payload of an entry of nothing but `SET`s.
+/// Rebuilds the payload of an entry that has only `SET`s.
 fn sets(text: &str, header: PayloadHeader) -> Option<Bytes> {
     let mut batch = Batch::new();
     for operation in text.split(SEPARATOR) {
@@ -148,7 +148,7 @@ fn transaction(transaction: &Transaction<'_>) -> String {
     format!("IF {} THEN {then} ELSE {otherwise}", compares.join(" , "))
 }
 
-/// A command on a lock, as Redis clients give it.
+/// A lock command in Redis syntax.
 fn lock(command: &LockCommand<'_>) -> String {
     match *command {
         LockCommand::Acquire {
@@ -168,7 +168,7 @@ fn lock(command: &LockCommand<'_>) -> String {
     }
 }
 
-/// Bytes as one word.
+/// Escapes bytes as one word.
 fn word(bytes: &[u8]) -> String {
     escape(bytes).replace(' ', "\\x20").replace(';', "\\x3b")
 }
@@ -243,7 +243,7 @@ mod tests {
         payload
     }
 
-    /// Shows an entry, and checks that it can be read back.
+    /// Renders an entry, and checks that it round-trips.
     fn shown(kind: u8, payload: &[u8]) -> (String, String) {
         let EntryText { text, note } = LogLines.render(kind, payload).unwrap();
         // The log shows nothing else.

@@ -1,4 +1,4 @@
-//! The log's entries as a person reads them, for [`wal::dump`].
+//! Human-readable rendering of log entries, for [`wal::dump`].
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use wal::{EntryText, PayloadText};
 
 use crate::log_entry::{KIND_DATA, KIND_MEMBERSHIP, KIND_NOOP};
 
-/// What is shown of an entry unless all of it is wanted.
+/// The limits of a brief rendering.
 const COMMANDS_SHOWN: usize = 8;
 const KEY_BYTES_SHOWN: usize = 64;
 const VALUE_BYTES_SHOWN: usize = 32;
@@ -44,7 +44,7 @@ impl PayloadText for LogText {
         Some(EntryText { text, note })
     }
 
-    /// What is shown is not all there is.
+    /// The rendering is lossy, so it cannot be parsed.
     fn parse(&self, _text: &str, _note: &str) -> Option<(u8, Bytes)> {
         None
     }
@@ -192,7 +192,7 @@ impl LogText {
         text.push_str(" }");
     }
 
-    /// Bytes in quotation marks, escaped, and cut if they are many.
+    /// Appends bytes quoted and escaped, truncated if they are long.
     fn bytes(self, text: &mut String, bytes: &[u8], shown: usize) {
         let cut = self.extent == Extent::Brief && bytes.len() > shown;
         let part = if cut { &bytes[..shown] } else { bytes };
@@ -221,7 +221,7 @@ pub(crate) fn describe_migration(shift: &Shift<'_>) -> String {
     format!("hand-over {} {step}", shift.id)
 }
 
-/// A step of a command in several groups.
+/// A step of a cross-shard transaction.
 pub(crate) fn describe_part(part: &Part<'_>) -> String {
     let step = match &part.step {
         PartStep::Hold { part, .. } => {
@@ -260,7 +260,7 @@ pub(crate) fn describe_restore(restore: &Restore<'_>) -> String {
     format!("restore {:016x} {step}", restore.id)
 }
 
-/// Who the members are.
+/// Describes a membership entry.
 pub(crate) fn members(payload: &[u8]) -> Option<String> {
     let mut payload = Bytes::copy_from_slice(payload);
     let membership = raft::wire::decode_membership(&mut payload).ok()?;

@@ -74,7 +74,7 @@ pub use timekeeping::describe_error;
 
 /// A running node.
 ///
-/// Dropping it without [`Handle::shutdown`] is a crash: its threads stop where they are.
+/// Dropping it without [`Handle::shutdown`] acts as a crash: its threads stop immediately.
 #[derive(Debug)]
 pub struct Node {
     handle: Handle,

@@ -84,7 +84,7 @@ impl ReplicaHandle {
         led.filter(|group| *group != CONTROLLER).collect()
     }
 
-    /// Whether there were ever several groups. Then what the home group knows isn't all about its data.
+    /// Whether there were ever several groups. The home group's state may then be incomplete.
     pub(crate) fn was_sharded(&self) -> bool {
         self.node().shards.was_sharded.load(Ordering::Acquire)
     }

@@ -1,9 +1,9 @@
-//! Snapshots between nodes: one thread that does all of their file work.
+//! Snapshot transfer between nodes: one thread that does all of its file I/O.
 //!
-//! The sender writes the engine's snapshot to a file first (a *spool*), because a follower reads
-//! it chunk by chunk, with pauses, from its start or from wherever it was interrupted. The receiver
-//! collects the pieces in a file of its own, and only a complete one touches the engine. See
-//! `receive.rs` for what a crash in between leaves behind.
+//! The sender first writes the engine's snapshot to a file (a *spool*), because a follower reads it
+//! chunk by chunk, with pauses, from its start or from wherever it was interrupted. The receiver
+//! collects the chunks in its own file, and changes the engine only once that is complete. See
+//! `receive.rs` for crash recovery.
 
 mod receive;
 mod send;
@@ -34,7 +34,7 @@ pub(crate) struct ChunkRequest {
     pub(crate) snapshot: Option<SnapshotId>,
     pub(crate) offset: u64,
     pub(crate) bytes_max: usize,
-    /// An older snapshot would not help: the log begins here.
+    /// The start of the log. An older snapshot would be useless.
     pub(crate) floor: LogIndex,
 }
 
@@ -65,7 +65,7 @@ pub(crate) enum Job {
         group: GroupId,
         snapshot: SnapshotId,
     },
-    /// The log stands on the installed snapshot: its files are not needed any more.
+    /// The log's base is now the installed snapshot, whose files can be removed.
     Forget(GroupId),
     /// This node has left the group.
     Leave(GroupId),
@@ -149,7 +149,7 @@ impl Files {
 }
 
 impl SnapshotThread {
-    /// Works until the queue is closed.
+    /// Runs until the queue is closed.
     pub(crate) fn run(mut self) -> Result<(), String> {
         while let Some(jobs) = self.queue.take() {
             for job in jobs {

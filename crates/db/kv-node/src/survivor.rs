@@ -42,7 +42,7 @@ pub struct Survivor {
     identity: Identity,
     members: BTreeSet<NodeId>,
     last: Option<(Term, LogIndex)>,
-    /// The same of all groups beside the first one.
+    /// The same for the groups other than the home group.
     others: BTreeMap<GroupId, Option<(Term, LogIndex)>>,
     damage: Option<CorruptError>,
 }
@@ -50,7 +50,7 @@ pub struct Survivor {
 /// A cluster that was recovered from a surviving node's directory.
 #[derive(Clone, Debug)]
 pub struct Revived {
-    /// The new cluster's number.
+    /// The new cluster's id.
     pub cluster: u64,
     /// The last entry that it holds.
     pub revision: LogIndex,
@@ -62,7 +62,7 @@ pub struct Revived {
     pub date_ms: u64,
     /// The corruption in the old log, if any; the entries after it are missing.
     pub damage: Option<CorruptError>,
-    /// The groups that it was made of, if there were several.
+    /// The groups that were merged into it, if there were several.
     pub groups: Vec<Found>,
     /// The slots that no survivor had.
     pub lost: SlotSet,
@@ -84,7 +84,7 @@ impl Survivor {
     ///
     /// # Errors
     ///
-    /// When it is none, or in use.
+    /// When it is not a data directory, or is in use.
     pub fn open(dir: &Path) -> Result<Self, SurvivorError> {
         let no_node = || SurvivorError::NoNode {
             dir: dir.to_path_buf(),
@@ -145,7 +145,7 @@ impl Survivor {
         self.last
     }
 
-    /// The same of any of its groups.
+    /// The same for any of its groups.
     fn last_of(&self, group: GroupId) -> Option<(Term, LogIndex)> {
         match group {
             HOME_GROUP => self.last,
@@ -180,7 +180,7 @@ impl Survivor {
         self.checkpoint_of(HOME_GROUP)
     }
 
-    /// The same of any of its groups.
+    /// The same for any of its groups.
     ///
     /// # Errors
     ///
@@ -205,7 +205,7 @@ impl Survivor {
     }
 
     /// Merges the survivors of a sharded cluster into a cluster of one group, taking each group
-    /// from its most advanced survivor. `lost` says what to do about slots that no survivor has.
+    /// from its most advanced survivor. `lost` selects the action for slots that no survivor has.
     ///
     /// # Errors
     ///
@@ -274,7 +274,7 @@ impl Survivor {
         })
     }
 
-    /// Begins a cluster of this node alone behind an entry. Its log is in the form of another one.
+    /// Creates a single-node cluster whose log starts after an entry, in the format of the old log.
     fn begin(
         &self,
         new: &DataDir,
@@ -299,7 +299,7 @@ impl Survivor {
         Ok(identity.cluster)
     }
 
-    /// Damage of a copied log, where it is in the original.
+    /// Maps corruption in a copied log to its location in the original.
     fn damage_in(&self, copy: &Path, damage: CorruptError) -> CorruptError {
         CorruptError {
             file: self.original(copy, &damage.file),
@@ -317,13 +317,13 @@ impl Survivor {
 /// The action when no survivor has some slots.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Lost {
-    /// Say so, and make nothing.
+    /// Fail, and create nothing.
     Refuse,
-    /// Go on without them.
+    /// Continue without them.
     Accept,
 }
 
-/// Makes a directory under another name, which it keeps until it is whole.
+/// Builds a directory under a temporary name, and renames it once it is complete.
 fn stage(
     into: &Path,
     make: impl FnOnce(&Path) -> Result<Revived, SurvivorError>,
@@ -356,7 +356,7 @@ fn last(found: &Recovered) -> (Term, LogIndex) {
     (term, found.last_index)
 }
 
-/// Who has a vote, as the log has it; `None` if it never said so.
+/// The voters according to the log; `None` if it has no membership.
 fn members(found: &Recovered) -> Option<BTreeSet<NodeId>> {
     let newest = found.special.last().map(|entry| &entry.payload);
     let mut encoded = newest.unwrap_or(&found.base.data).clone();
@@ -372,7 +372,7 @@ fn open_engine(dir: &Path, group: GroupId) -> Result<FjallEngine, EngineError> {
     FjallEngine::open(dir, options)
 }
 
-/// How to open a log like the one in `like`.
+/// The options for a log like the one in `like`.
 fn log_options(like: &Path, cluster: Option<u64>) -> Result<wal::Options, SurvivorError> {
     let missing = || DumpError::Missing {
         dir: like.to_path_buf(),
@@ -388,7 +388,7 @@ fn log_options(like: &Path, cluster: Option<u64>) -> Result<wal::Options, Surviv
     Ok(options)
 }
 
-/// Opens a copied log. Where it is damaged, it ends before that.
+/// Opens a copied log, truncated before any corruption.
 fn open_damaged(dir: &Path) -> Result<(Option<Opened>, Option<CorruptError>), SurvivorError> {
     let options = log_options(dir, None)?;
     let mut first = None;
@@ -408,7 +408,8 @@ fn open_damaged(dir: &Path) -> Result<(Option<Opened>, Option<CorruptError>), Su
     Ok((None, first))
 }
 
-/// Applies what the log holds behind the engine's state; the damage at which that ended.
+/// Applies the entries after the engine's applied index. Returns the corruption that stopped it, if
+/// any.
 fn apply(
     engine: &FjallEngine,
     log: &dyn LogReader,
@@ -440,7 +441,7 @@ fn apply(
     Ok(None)
 }
 
-/// Makes a log that begins after `base`, in the format of another one.
+/// Creates a log that begins after `base`, in the format of another one.
 fn begin_log(dir: &Path, like: &Path, cluster: u64, base: &LogBase) -> Result<(), SurvivorError> {
     let Opened { mut log, .. } = wal::open(dir, log_options(like, Some(cluster))?)?;
     if base.index > LogIndex::ZERO {

@@ -21,17 +21,17 @@ use stdx::NodeId;
 use narrator::Narrator;
 pub(crate) use narrator::Record;
 
-/// Records that may wait to be written, and the data that they may keep in memory.
+/// The limits on queued records, and on the memory that they retain.
 const RECORDS_MAX: usize = 1 << 16;
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// Text is buffered up to this size for one write.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// A file that has become so long gets `.old` behind its name, and a new one is begun.
+/// At this size the file is rotated to `.old`.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The way to the trace's thread, which ends with this.
+/// The handle to the trace's thread, which stops when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Trace {
     queue: Arc<Queue>,
@@ -47,15 +47,15 @@ struct Queue {
 #[derive(Debug, Default)]
 struct State {
     records: Vec<Record>,
-    /// What the records keep in memory.
+    /// The memory that the records retain.
     bytes: usize,
     dropped: u64,
-    /// Nothing is written any more.
+    /// The trace has ended.
     closed: bool,
 }
 
 impl Trace {
-    /// Goes on with a file, or begins one.
+    /// Opens a file for appending, or creates it.
     pub(crate) fn open(path: &Path, node: NodeId) -> io::Result<Self> {
         let file = TraceFile::open(path.to_path_buf())?;
         let queue = Arc::<Queue>::default();
@@ -70,7 +70,7 @@ impl Trace {
         })
     }
 
-    /// Leaves records, in order.
+    /// Queues records, in order.
     pub(crate) fn tell(&self, records: impl IntoIterator<Item = Record>) {
         let mut records = records.into_iter().peekable();
         if records.peek().is_none() {
@@ -112,7 +112,7 @@ impl State {
 }
 
 impl Queue {
-    /// Waits for records; how many were dropped after them, and whether they were the last.
+    /// Waits for records. Returns how many were dropped after them, and whether they are the last.
     fn take(&self, records: &mut Vec<Record>) -> (u64, bool) {
         let mut state = self.state.lock();
         while state.records.is_empty() && !state.closed {
@@ -171,7 +171,7 @@ impl TraceFile {
         Ok(Self { path, file, bytes })
     }
 
-    /// Writes the text, which is empty afterwards.
+    /// Writes the text and clears it.
     fn write(&mut self, text: &mut String) -> io::Result<()> {
         self.file.write_all(text.as_bytes())?;
         self.bytes += text.len() as u64;

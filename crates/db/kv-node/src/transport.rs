@@ -1,16 +1,16 @@
 //! The peer protocol and its connections.
 //!
-//! Each node dials every other one, so a pair of nodes has two connections. On the one that it
-//! dialled, a node sends its Raft messages and the writes it forwards; back come only the outcomes
-//! of those writes, so that a waiting client learns at once when the connection is gone.
+//! Each node dials every other one, so a pair of nodes has two connections. A node sends its Raft
+//! messages and forwarded writes on the one that it dialled. Only the outcomes of those writes come
+//! back on it, so that a waiting client learns at once when the connection is lost.
 //!
-//! Frames are our own, on TCP, rather than a gRPC stream: measured on two shared cores, a stream of
-//! 4 KiB frames costs 2.2 us of CPU time per round trip this way and 4.9 us through tonic
-//! (one at a time: 24 us and 44 us; 64 KiB frames: 54 us and 97 us). The port is shared with gRPC:
-//! the first byte of a connection tells which it is.
+//! The protocol uses its own framing on TCP rather than a gRPC stream: measured on two shared
+//! cores, a stream of 4 KiB frames costs 2.2 us of CPU time per round trip this way and 4.9 us
+//! through tonic (one at a time: 24 us and 44 us; 64 KiB frames: 54 us and 97 us). The port is
+//! shared with gRPC: the first byte of a connection identifies the protocol.
 //!
-//! Nothing here is reliable, and nothing needs to be: Raft repeats what is lost. What is dropped is
-//! dropped oldest first, because newer messages supersede older ones.
+//! Delivery is best-effort, since Raft retransmits. The oldest messages are dropped first, because
+//! newer ones supersede them.
 
 mod accept;
 mod authorize;
@@ -49,6 +49,6 @@ use stdx::NodeId;
 pub(crate) struct Identity {
     pub(crate) cluster: u64,
     pub(crate) node: NodeId,
-    /// The number of its data directory, which no other one has.
+    /// The unique id of its data directory.
     pub(crate) store: u64,
 }

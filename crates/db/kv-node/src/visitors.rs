@@ -20,21 +20,21 @@ pub const CLIENTS_MAX: usize = 10_000;
 /// A frontend.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Door {
-    /// Redis's protocol.
+    /// RESP.
     Redis,
     /// gRPC.
     Grpc,
     /// Metrics and health.
     Http,
-    /// Lines of text.
+    /// The line protocol.
     Line,
 }
 
 impl Door {
-    /// All of them, in the order of [`Doors`].
+    /// All frontends, in the order of [`Doors`].
     pub const ALL: [Self; 4] = [Self::Redis, Self::Grpc, Self::Http, Self::Line];
 
-    /// The word for it in metrics and lists.
+    /// The frontend's name in metrics and lists.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ impl Door {
 pub struct Visits {
     /// Clients that are connected.
     pub active: u64,
-    /// Clients whose connection ended, for whatever reason.
+    /// Clients that have disconnected, for any reason.
     pub dropped: u64,
 }
 
@@ -134,7 +134,7 @@ impl Connections {
         self.0.lock().doors
     }
 
-    /// All of them, the oldest first.
+    /// All open connections, oldest first.
     #[must_use]
     pub fn list(&self) -> Vec<Entry> {
         self.0.lock().present.values().cloned().collect()

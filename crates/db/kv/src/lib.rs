@@ -1,5 +1,5 @@
-//! The database as one library: the node, its frontends and its client under one roof, and the
-//! [`store`] in which other services keep their state.
+//! The database as one library: the node, its frontends, its client, and the [`store`] in which
+//! other services keep their state.
 
 pub mod accounts;
 pub mod http;

@@ -5,9 +5,8 @@
 //! Store::open(&"10.0.0.1:7379,10.0.0.2:7379".parse()?) a cluster: survives the loss of a machine
 //! ```
 //!
-//! Both keep the same promises: what [`Store::put`] acknowledged is durable, and every read sees
-//! it. Many concurrent writes share one sync of the disk, so a service that has much to write
-//! writes it concurrently rather than one after the other.
+//! Both give the same guarantees: a write that [`Store::put`] acknowledged is durable, and every
+//! read sees it. Concurrent writes share one fsync, so write concurrently for throughput.
 //!
 //! # When the outcome is unknown
 //!
@@ -15,21 +14,21 @@
 //! cluster has an idempotency key, so the store retries it; the result is [`StoreError::Unknown`]
 //! only if the call times out. The caller can then:
 //!
-//! * `put` and `delete`: do it again. If the key has one writer, doing it twice is doing it once;
-//!   only the version counts both.
-//! * `put_if`: do it again *with the same expectation*. At most one of the two takes effect,
-//!   because the first one to be executed changes the version that both expect. `Ok` means that the
-//!   value stands. A [`Conflict`] means that a value was written before this attempt, maybe by the
-//!   earlier attempt: read the key and compare. Let the value name its writer (an attempt's
-//!   number, a random token), and the comparison is certain.
-//! * [`Store::update`] reads, changes and writes, and retries after a concurrent write.
+//! * `put` and `delete`: retry. If the key has one writer, they are idempotent, except that the
+//!   version counts both attempts.
+//! * `put_if`: retry *with the same expectation*. At most one attempt takes effect, because the
+//!   first to execute changes the version that both expect. `Ok` means that the value was written.
+//!   A [`Conflict`] means that a value was written before this attempt, possibly by the earlier
+//!   one: read the key and compare. The comparison is conclusive if the value identifies its writer
+//!   (an attempt's number, a random token).
+//! * [`Store::update`] does a read-modify-write, and retries after a concurrent write.
 //! * `transact`: use [`Store::transact_once`] from the first attempt, with a unique idempotency
 //!   key.
 //! * Never take a read of the old value as proof that the write was not executed: it may still be
 //!   in flight. Only a retry settles it.
 //!
-//! Versions count the writes of a key. A key that is deleted and made again counts on, so no version
-//! comes twice.
+//! Versions count the writes of a key. The count continues when a key is deleted and recreated, so
+//! no version repeats.
 
 mod backup;
 mod embedded;
@@ -52,7 +51,8 @@ pub use location::{Location, LocationError};
 use remote::Remote;
 pub use txn::{Answer, Done, Txn};
 
-/// How long [`Store::transact_once`] repeats what has an unknown outcome, and how often.
+/// How long [`Store::transact_once`] retries after an unknown outcome, and the pause between
+/// attempts.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 const SETTLING_PAUSE: Duration = Duration::from_millis(100);
 
@@ -82,7 +82,7 @@ enum Backend {
 pub struct Found {
     /// The bytes.
     pub value: Bytes,
-    /// The number of writes to the key since its creation, from 1.
+    /// The key's version: at least 1, and higher after every write.
     pub version: u64,
 }
 
@@ -346,7 +346,7 @@ impl Conflict {
     }
 }
 
-/// Records of a list, and whether there are more.
+/// A page of records, and whether there are more.
 pub type Page = (Vec<(Bytes, Found)>, bool);
 
 /// A list being collected, within its limits.
@@ -370,7 +370,7 @@ impl List {
         Ok(())
     }
 
-    /// The last key collected, which the next page begins behind.
+    /// The last key collected, after which the next page begins.
     fn last(&self) -> Option<Bytes> {
         self.entries.last().map(|(key, _)| key.clone())
     }

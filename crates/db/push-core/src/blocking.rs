@@ -18,7 +18,7 @@ use crate::waiters::Wanted;
 #[derive(Clone, Debug)]
 pub struct BlockingCommand {
     op: &'static Op,
-    /// Beginning with the name.
+    /// The arguments, starting with the command's name.
     args: Vec<Bytes>,
     /// The positions of the keys that it waits for.
     keys: Range<usize>,

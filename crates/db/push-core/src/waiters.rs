@@ -18,7 +18,7 @@ pub struct Ticket {
     pub node: NodeId,
 }
 
-/// What a client waits for. Clients that want the same of a key share a queue.
+/// What a client waits for. Clients that wait for the same thing at a key share a queue.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Wanted {
     /// An element of a list.

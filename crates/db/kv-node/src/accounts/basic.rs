@@ -10,7 +10,7 @@ use thiserror::Error;
 use crate::accounts::{Busy, Caller, Place};
 use crate::api::Admission;
 
-/// The facts that a connection gives about its client.
+/// The properties of a client's connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Applicant<'a> {
     /// Whether its network is trusted.
@@ -68,7 +68,7 @@ impl Admission {
         self.authenticate_unconfirmed(applicant, credentials).await
     }
 
-    /// As [`Self::authenticate`], but a node without a quorum goes by the users that it last knew.
+    /// As [`Self::authenticate`], but a node without a quorum uses the users that it last knew.
     /// That is when an operator needs its status most. The result must not give access to data.
     ///
     /// # Errors

@@ -33,7 +33,7 @@ pub enum Forbidden {
     },
 }
 
-/// One user's bounds.
+/// Permission checks for one user.
 #[derive(Debug)]
 pub struct Bounds<'a> {
     /// The commands that rules can name.
@@ -43,7 +43,7 @@ pub struct Bounds<'a> {
 }
 
 impl Bounds<'_> {
-    /// Whether all commands of a batch may run.
+    /// Checks that all commands of a batch may run.
     ///
     /// # Errors
     ///
@@ -62,7 +62,7 @@ impl Bounds<'_> {
         Ok(())
     }
 
-    /// Whether a command of Redis may run on some keys.
+    /// Checks that a Redis command may run on some keys.
     ///
     /// # Errors
     ///
@@ -87,7 +87,7 @@ impl Bounds<'_> {
         checked.map_err(|denied| self.forbid(command, denied))
     }
 
-    /// Whether all keys with a prefix may be listed, with or without their values.
+    /// Checks that all keys with a prefix may be listed, with or without their values.
     ///
     /// # Errors
     ///

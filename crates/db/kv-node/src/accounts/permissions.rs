@@ -18,7 +18,7 @@ use parking_lot::RwLock;
 use passwords::{Attempt, Busy, Passwords, Proofs, sha256};
 use tokio::sync::watch;
 
-/// What the names of users' records begin with.
+/// The name prefix of user records.
 pub(crate) const PREFIX: &[u8] = b"user/";
 
 /// The user that an unauthenticated client acts as.
@@ -32,7 +32,7 @@ pub const AGE_MAX: Duration = Duration::from_secs(1);
 pub struct Known {
     /// The user's name.
     pub name: Box<[u8]>,
-    /// Of the record; 0 if there is none.
+    /// The record's version; 0 if there is no record.
     version: u64,
     /// Its rules.
     pub user: User,
@@ -40,7 +40,7 @@ pub struct Known {
     is_unrestricted: bool,
 }
 
-/// All users, at one moment.
+/// A snapshot of all users.
 #[derive(Debug)]
 pub struct Users {
     by_name: BTreeMap<Box<[u8]>, Arc<Known>>,
@@ -52,13 +52,13 @@ pub struct Permissions {
     /// The commands that rules can name.
     pub catalogue: Catalogue,
     users: RwLock<Arc<Users>>,
-    /// Counts the views. As long as there was no user, it is 0.
+    /// The generation counter. It is 0 while there has been no user.
     count: watch::Sender<u64>,
     latest: AtomicU64,
-    /// The revision of the records that the view is of.
+    /// The revision of the records that the view was built from.
     revision: AtomicU64,
-    /// Whether this node knew the users as they are, once since it started. What it read from its disk can be
-    /// older than the first of them.
+    /// Whether the view has been current at least once since the start. The state on disk may
+    /// predate the first user.
     is_settled: AtomicBool,
 }
 
@@ -87,25 +87,26 @@ impl Place {
 #[derive(Clone, Debug)]
 pub struct Caller {
     place: Place,
-    /// Which view the rest is of.
+    /// The generation of the view that the other fields come from.
     count: u64,
     who: Option<Arc<Known>>,
     proof: Proof,
     early: Option<Early>,
 }
 
-/// It came, with this certificate, before the node knew the users. Who it is will be seen then.
+/// The certificate of a client that connected before the node knew the users. It is authenticated
+/// once they are known.
 #[derive(Clone, Debug)]
 struct Early(Option<Identity>);
 
 /// The credential that authenticated a client. The client loses its permissions when it is revoked.
 #[derive(Clone, Debug)]
 enum Proof {
-    /// None was asked for.
+    /// No credential was required.
     None,
     /// The password with this hash.
     Password(Arc<str>),
-    /// A certificate with its name.
+    /// A certificate that names the user.
     Certificate,
 }
 
@@ -133,7 +134,7 @@ impl Known {
 }
 
 impl Users {
-    /// Reads all users; those that were known before are the same.
+    /// Reads all users, reusing the unchanged ones from `before`.
     pub(crate) fn read(
         catalogue: &Catalogue,
         records: &SystemRecords,
@@ -158,7 +159,7 @@ impl Users {
         Self { by_name }
     }
 
-    /// What they would be after some records were written.
+    /// The users as they would be after these writes.
     pub(crate) fn with(&self, catalogue: &Catalogue, writes: &[(&[u8], Option<&[u8]>)]) -> Self {
         let mut by_name = self.by_name.clone();
         for (key, value) in writes {
@@ -184,7 +185,7 @@ impl Users {
         self.by_name.get(name)
     }
 
-    /// In the order of their names.
+    /// All users, ordered by name.
     #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Known>> {
         self.by_name.values()
@@ -425,7 +426,7 @@ impl Caller {
         self.who.as_ref().is_some_and(|known| known.is_unrestricted)
     }
 
-    /// The user, if it is one.
+    /// The authenticated user, if any.
     #[must_use]
     pub const fn who(&self) -> Option<&Arc<Known>> {
         self.who.as_ref()

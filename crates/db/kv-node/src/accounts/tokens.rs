@@ -11,7 +11,7 @@ use crate::features::level::Feature;
 /// The first byte of a scoped name, and of the state machine's own records.
 const RESERVED: u8 = 0;
 
-/// What a scoped name starts with.
+/// The prefix of a scoped name.
 const SCOPED: &[u8] = b"\0user ";
 
 /// Prepares the idempotent requests of a client's batch.

@@ -11,11 +11,11 @@ use crate::accounts::permissions::{DEFAULT_USER, Known, PREFIX, Users};
 use crate::api::Handle;
 use crate::error::{ExecuteError, ReadError};
 
-/// A record that every change of users writes, so that no two changes pass each other: each is checked against
-/// all users.
+/// A record that every change of users writes. This serializes the changes, since each is validated
+/// against all users.
 const GUARD: &[u8] = b"users";
 
-/// Attempts at a change that others get in the way of.
+/// The maximum number of attempts under contention.
 const ATTEMPTS: usize = 32;
 
 /// Which users a change may apply to.
@@ -38,16 +38,16 @@ pub enum UserError {
     /// A password could not be hashed now.
     #[error(transparent)]
     Busy(Busy),
-    /// The default user was to be removed.
+    /// The default user cannot be removed.
     #[error("The 'default' user cannot be removed")]
     DefaultUser,
     /// The change would leave no administrator.
     #[error("the change would leave no administrator")]
     NoAdministrator,
-    /// The user was to be new.
+    /// The user already exists.
     #[error("a user with this name already exists")]
     Exists,
-    /// The user was to exist.
+    /// The user does not exist.
     #[error("there is no user with this name")]
     Missing,
     /// The system records are at their size limit.
@@ -106,7 +106,7 @@ pub async fn set(
     Err(UserError::Contended)
 }
 
-/// Removes users; how many there were.
+/// Removes users, and returns how many existed.
 ///
 /// # Errors
 ///
@@ -132,13 +132,14 @@ pub async fn remove(handle: &Handle, names: &[&[u8]]) -> Result<usize, UserError
     Err(UserError::Contended)
 }
 
-/// The records as they certainly are.
+/// Reads the system records linearizably.
 async fn present(handle: &Handle) -> Result<SystemRecords, UserError> {
     handle.database().read_barrier().await?;
     Ok(handle.database().view().system().clone())
 }
 
-/// Writes records unless others did meanwhile, and waits until this node knows them.
+/// Writes records unless a concurrent change intervened, and waits until this node has applied
+/// them.
 async fn write(
     handle: &Handle,
     records: &SystemRecords,

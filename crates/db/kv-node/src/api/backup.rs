@@ -12,7 +12,7 @@ pub struct BackupSource(pub(super) Data);
 
 pub(super) enum Data {
     Group(Arc<dyn Engine>),
-    /// One group that has all slots again. Its sharding records are no part of a backup.
+    /// One group that owns all slots again. Its sharding records are omitted from the backup.
     United(Arc<dyn Engine>),
     Groups(Vec<Supply>),
 }

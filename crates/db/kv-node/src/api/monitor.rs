@@ -220,7 +220,7 @@ impl Monitor {
         Ok(sums)
     }
 
-    /// Sizes and counters of this group's engine and of all others that are here.
+    /// The sizes and counters of all engines on this node.
     fn all_stats(&self) -> EngineStats {
         let mut stats = self.home.replica.engine.stats();
         let replicas = self.home.node().replicas.all();
@@ -271,7 +271,7 @@ impl Monitor {
         Some(text.into())
     }
 
-    /// Why a leader can't commit anything, if that is for want of zones.
+    /// Explains why a leader cannot commit, if too few zones are available.
     fn missing_zones(&self, snapshot: &Snapshot) -> Option<Box<str>> {
         let members = &snapshot.membership;
         let commit = members.zones.commit;
@@ -293,7 +293,7 @@ impl Monitor {
         (found < usize::from(commit)).then(|| text.into())
     }
 
-    /// Their slots, as far as this node knows.
+    /// The slots of the groups that this node leads, as far as it knows.
     #[must_use]
     pub fn led_slots(&self) -> SlotSet {
         let mut slots = SlotSet::default();

@@ -1,17 +1,16 @@
-//! Notices when the clock that leases are measured with can't be trusted over the last moments.
+//! Detects disruptions of the clock that leases are measured with.
 //!
-//! [`clock::now`] goes on while the process is stopped and while the machine sleeps, so a lease
-//! that ended meanwhile is over. What remains is what no clock tells by itself: a virtual machine
-//! that was frozen together with its clocks, a clock that was set by hand, or one that is being
-//! corrected so fast that it runs at a wrong rate. So four signs are looked for, each far
-//! from what a healthy machine shows under any load:
+//! [`clock::now`] advances while the process is stopped or the machine is suspended, so leases
+//! expire correctly then. But no single clock reveals a virtual machine that was frozen with its
+//! clocks, a manual clock change, or excessive slewing. So four symptoms are checked, each with a
+//! limit far above what a healthy machine shows under any load:
 //!
-//! | sign | limit | what a healthy machine shows |
+//! | symptom | limit | on a healthy machine |
 //! | --- | --- | --- |
-//! | the time of day was set, against the clock | 10 ms | less than 0.1 ms: both are slewed alike |
-//! | the clock advanced, against the oscillator | 50 ms and an eighth | a tenth at most, while slewed |
-//! | the same over ten seconds | 0.2 % | 0.1 % at most with ntpd, less with chrony as a rule |
-//! | a sleep lasted longer than asked | 1 s | a few ms; tens of ms with many more threads than processors |
+//! | the wall clock stepped relative to the clock | 10 ms | less than 0.1 ms: both are slewed alike |
+//! | the clock jumped relative to the oscillator | 50 ms and an eighth | a tenth at most, while slewed |
+//! | the same over ten seconds | 0.2 % | 0.1 % at most with ntpd, usually less with chrony |
+//! | a sleep overran | 1 s | a few ms; tens of ms with many more threads than CPUs |
 //!
 //! A false alarm costs a round trip without a lease, and an undetected jump may cost a stale read.
 //! The third check fires at most every ten seconds, so that a clock that stays wrong does not
@@ -24,27 +23,27 @@ use core::time::Duration;
 
 use stdx::Instant;
 
-/// All clocks at one moment, in nanoseconds.
+/// Simultaneous readings of all clocks, in nanoseconds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Reading {
-    /// What leases are measured with: since the machine started, sleep included.
+    /// The lease clock: time since boot, including suspend.
     pub(crate) now: Instant,
     /// The raw oscillator: uncorrected, and excluding suspend.
     pub(crate) raw: u64,
-    /// The time of day.
+    /// The wall clock.
     pub(crate) wall: u64,
 }
 
-/// What was noticed.
+/// A detected clock disruption.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Disruption {
-    /// The time of day was set, or corrected after the machine was frozen.
+    /// The wall clock was set, or corrected after the machine was frozen.
     WallSet { by: Duration },
-    /// The machine slept, or its clock leapt.
+    /// The machine was suspended, or its clock jumped.
     Leapt { by: Duration },
-    /// The clock is corrected too fast.
+    /// The clock is slewed too fast.
     WrongRate { ppm: u64 },
-    /// This process didn't run.
+    /// This process was paused.
     Paused { by: Duration },
 }
 
@@ -73,7 +72,7 @@ const OVERSLEPT_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClockWatch {
     last: Reading,
-    /// Where the present window for the rate began.
+    /// The start of the current window for the rate check.
     window: Reading,
 }
 
@@ -85,12 +84,12 @@ impl ClockWatch {
         }
     }
 
-    /// When the clocks were last looked at.
+    /// The time of the last check.
     pub(crate) const fn looked_at(&self) -> Instant {
         self.last.now
     }
 
-    /// Looks at the clocks again.
+    /// Checks a new reading.
     pub(crate) fn look(&mut self, reading: Reading) -> Option<Disruption> {
         let last = core::mem::replace(&mut self.last, reading);
         let found = compare(last, reading);
@@ -110,7 +109,7 @@ impl ClockWatch {
     }
 }
 
-/// Whether a sleep was longer than a busy machine explains.
+/// Detects a sleep that overran by more than CPU load explains.
 pub(crate) fn overslept(asked: Duration, slept: Duration) -> Option<Disruption> {
     let by = slept.saturating_sub(asked);
     (by > OVERSLEPT_MAX).then_some(Disruption::Paused { by })
@@ -145,7 +144,7 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// Looks every 100 ms for so many ms, with a clock that is off by so many millionths.
+    /// Checks every 100 ms for `millis` ms, with a clock that drifts by `ppm`.
     fn run(watch: &mut ClockWatch, millis: u64, ppm: u64) -> Vec<Disruption> {
         let mut found = Vec::new();
         for _ in 0..millis / 100 {

@@ -1,4 +1,4 @@
-//! Clocks that know how wrong they may be, for leases that are measured with the true time.
+//! Clocks with error bounds, for leases that are measured in true time.
 #![expect(
     unsafe_code,
     reason = "the kernel's state of clock synchronisation is only reachable through libc"
@@ -15,7 +15,7 @@ pub trait BoundedClock: Debug + Send + Sync {
     fn read(&self) -> Option<TrueTime>;
 }
 
-/// The system's clock, with the error that the kernel knows of.
+/// The system clock, with the kernel's error estimate.
 ///
 /// The time daemon (chrony, ntpd, or ptp4l with phc2sys) reports the clock's maximum error to the
 /// kernel. The kernel grows that error by 0.05 % of the elapsed time, and marks the clock
@@ -34,7 +34,7 @@ impl BoundedClock for KernelClock {
     }
 }
 
-/// What the kernel's answer says about the true time.
+/// Converts the kernel's clock state into bounds on the true time.
 fn bounds(told: libc::c_int, state: &libc::timex) -> Option<TrueTime> {
     // Anything else is an error, an unsynchronised clock, or a day with a leap second, on which
     // clocks may disagree.

@@ -1,18 +1,20 @@
-//! Limits of memory are the node's. Groups that need little get what they need, and the others equal parts of the rest.
+//! Divides the node's memory limits among its groups by max-min fairness: small groups get what
+//! they need, and the others equal shares of the rest.
 
 use engine::{Budget, EngineStats};
 use stdx::ByteSize;
 
 use crate::config::Config;
 
-/// All groups together may have so many times the changes that make one's checkpoint due: small checkpoints cost more a byte.
+/// The dirty bytes of all groups may reach this multiple of the checkpoint threshold, because small
+/// checkpoints cost more per byte.
 const CHECKPOINTS_WAITING: u64 = 4;
 
-/// What each group may take until the next look.
+/// Each group's limits until the next check.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shares {
     pub(super) engine: Budget,
-    /// Changes that wait for a checkpoint.
+    /// The limit on changes that are not yet checkpointed.
     pub(super) dirty_bytes: u64,
 }
 
@@ -36,7 +38,7 @@ impl Shares {
     }
 }
 
-/// The limit for each with which all stay within `total`, if only those grow that use most.
+/// The per-group limit that keeps the sum within `total` if only the largest groups grow.
 fn level(total: u64, mut used: Vec<u64>) -> u64 {
     used.sort_unstable();
     let (mut left, mut sharers) = (total, used.len().max(1) as u64);

@@ -1,8 +1,8 @@
-//! The background thread that keeps the log short and watches the disk.
+//! The background thread that writes checkpoints and monitors the disk.
 //!
-//! A checkpoint writes what changed since the last one; it costs the more the longer it is put
-//! off, but overwritten values are written once. So it is due when enough has changed, or after a
-//! while, or when the log has grown long: it may be cut behind a checkpoint, which also bounds what a
+//! A checkpoint writes the changes since the last one. Delaying it makes it larger, but overwritten
+//! values are written only once. So it is due after enough changes, after a timeout, or when the
+//! log has grown long: the log can be compacted up to a checkpoint, which also bounds what a
 //! restart replays.
 
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +32,7 @@ use crate::node::shared::Shared;
 use crate::node::status::Saved;
 use crate::transport::Transport;
 
-/// How often the disk's free space and the queues are looked at.
+/// The interval at which free disk space and the queues are checked.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Pause after a checkpoint that found the disk full.
@@ -42,17 +42,17 @@ const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 /// output of a compaction that has failed since.
 const DISK_FULL_PERIOD: Duration = Duration::from_secs(5);
 
-/// Nodes write their checkpoints by turns: the first one of this many nodes comes so much earlier.
+/// Checkpoints are staggered over this many phases: a node's first one comes early, by its id.
 const TURNS: u64 = 3;
 
-/// A start applies so few entries, with so few changes, sooner than an end writes a checkpoint.
+/// Up to these limits, replaying at the next start is faster than a checkpoint at shutdown.
 const REPLAYED_ENTRIES_MAX: u64 = 1_000;
 const REPLAYED_BYTES_MAX: u64 = 64 << 10;
 
-/// A change waits at most so long for a checkpoint.
+/// The longest time for which a change waits for a checkpoint.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(60);
 
-/// So much log counts as a change though no key has changed: all of group 0 is such.
+/// This much log counts as a change even if no key has changed, as is always the case in group 0.
 const LOGGED_BYTES_MIN: u64 = 1 << 20;
 
 /// The watch history moves to a file after a period in which a group applied at most these bytes.
@@ -64,22 +64,22 @@ const QUIET_BYTES_MAX: u64 = 2 << 20;
 struct State {
     woken: bool,
     closed: bool,
-    /// Leave a complete checkpoint behind when closing.
+    /// Write a final checkpoint when closing.
     finish: bool,
 }
 
-/// The way to the background thread.
+/// The handle to the background thread.
 #[derive(Debug)]
 pub(crate) struct Checkpointer {
     state: Mutex<State>,
     notifier: Condvar,
-    /// The applied bytes at which the thread wants to be woken.
+    /// The applied bytes at which to wake the thread.
     wake_at: AtomicU64,
     step: u64,
 }
 
 impl Checkpointer {
-    /// `step` is how many applied bytes make a look worthwhile.
+    /// `step` is the number of applied bytes that triggers a check.
     pub(crate) fn new(step: u64) -> Self {
         Self {
             state: Mutex::default(),
@@ -89,7 +89,7 @@ impl Checkpointer {
         }
     }
 
-    /// So many bytes are applied since the start. Cheap; called after every batch.
+    /// Reports the bytes applied since the start. Cheap; called after every batch.
     pub(crate) fn applied(&self, bytes: u64) {
         if bytes >= self.wake_at.load(Ordering::Relaxed) {
             self.wake_at.store(bytes + self.step, Ordering::Relaxed);
@@ -106,7 +106,7 @@ impl Checkpointer {
         self.notifier.notify_one();
     }
 
-    /// Waits for the next look. `Some(finish)` if it is the last.
+    /// Waits for the next check. `Some(finish)` if it is the last.
     fn wait(&self) -> Option<bool> {
         let mut state = self.state.lock();
         if !state.closed && !state.woken {
@@ -125,16 +125,16 @@ pub(crate) struct CheckpointThread {
     pub(crate) transport: Transport,
 }
 
-/// When what was done last for a group.
+/// One group's checkpoint history.
 struct Past {
     checkpointed: Instant,
-    /// The bytes applied when the state was last forced to disk.
+    /// The applied bytes at the last durable checkpoint.
     persisted_bytes: u64,
-    /// A checkpoint found the disk full.
+    /// When a checkpoint failed on a full disk.
     failed: Option<Instant>,
-    /// The disk was full at the last look.
+    /// The disk was full at the last check.
     was_full: bool,
-    /// It was said that some data can't be read.
+    /// Corruption has been reported.
     is_damaged: bool,
     /// The start of the current [`QUIET_PERIOD`], and the applied bytes and next revision then.
     period: (Instant, u64, LogIndex),
@@ -191,7 +191,7 @@ impl CheckpointThread {
         }
     }
 
-    /// Checkpoints if it is due, and lets the log be cut behind that.
+    /// Writes a checkpoint if one is due, and lets the log be compacted up to it.
     fn write_down(
         &self,
         shared: &Replica,
@@ -248,8 +248,10 @@ impl CheckpointThread {
         Ok(())
     }
 
-    /// How much may have changed before a checkpoint is due. All replicas change at the same pace: if all wrote
-    /// theirs at the same time, no majority would be left whose disks are quick. Once apart they stay apart.
+    /// The dirty bytes at which a checkpoint is due.
+    ///
+    /// Replicas change at the same rate, and simultaneous checkpoints would leave no majority with
+    /// fast disks. So the first one is staggered, and the offset persists.
     fn dirty_max(&self, past: &Past) -> u64 {
         let most = self.shared.config.checkpoint_dirty.get();
         let turn = self.shared.config.node_id.get() % TURNS + 1;
@@ -272,7 +274,8 @@ impl CheckpointThread {
         Ok(())
     }
 
-    /// Forces the state to disk and lets the log be cut behind it. False if the disk is full.
+    /// Writes a durable checkpoint and lets the log be compacted. Returns false if the disk is
+    /// full.
     fn persist(
         &self,
         replica: &Replica,
@@ -292,8 +295,8 @@ impl CheckpointThread {
         Ok(done)
     }
 
-    /// Writes a checkpoint. False if there is no room for it, which loses nothing: the log holds
-    /// all of it.
+    /// Writes a checkpoint. Returns false if the disk is full, which loses nothing: the log holds
+    /// all changes.
     fn timed(
         &self,
         work: impl FnOnce() -> Result<(), engine::EngineError>,
@@ -337,7 +340,7 @@ impl CheckpointThread {
         free_bytes(&config.data_dir).is_ok_and(|free| free / 2 >= wanted)
     }
 
-    /// Takes no writes before the disk is really full, and then takes them again.
+    /// Stops accepting writes before the disk is completely full, and resumes once there is space.
     fn watch_disk(&self) {
         let reserve = self.shared.config.disk_reserve.get();
         if reserve == 0 {
@@ -404,7 +407,7 @@ fn compress_history(replica: &Replica, past: &mut Past, file: Option<&HistoryFil
     }
 }
 
-/// Whether a node that ends writes a checkpoint of this group. It may have a thousand.
+/// Whether to checkpoint this group at shutdown. A node may have a thousand groups.
 fn is_worth_saving(replica: &Replica) -> bool {
     let stats = replica.engine.stats();
     replica.group == HOME_GROUP

@@ -1,4 +1,4 @@
-//! When the Raft thread looks at its clocks, and what it makes of them.
+//! The Raft thread's periodic clock checks: disruptions, and the bounds on the true time.
 
 use core::time::Duration;
 
@@ -9,29 +9,29 @@ use crate::clock;
 use crate::clock::watch::{ClockWatch, overslept};
 use crate::node::bounded_clock::BoundedClock;
 
-/// The clocks are compared at most so often, as each reading costs some of them.
+/// The minimum interval between clock comparisons, each of which costs several clock reads.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
 
-/// How old the bounds of the true time may be. Meanwhile they widen by the drift allowed: by 50 us
-/// with the default of 500 millionths.
+/// The maximum age of the bounds on the true time. They widen by the allowed drift meanwhile: by 50
+/// us with the default of 500 ppm.
 const TRUE_TIME_AGE: Duration = Duration::from_millis(100);
 
-/// Alarms are written to the log at most so often.
+/// The minimum interval between logged warnings.
 const REPORT_PAUSE: Duration = Duration::from_secs(60);
 
-/// What is remembered between two looks.
+/// The state kept between checks.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     watch: Option<ClockWatch>,
     reported: Option<Instant>,
     asked: Option<Instant>,
-    /// Whether the true time was known when last asked for.
+    /// Whether the true time was known at the last query.
     sure: Option<bool>,
 }
 
 impl Clocks {
-    /// Whether nothing measured until now is worth anything. `sleep` is how long this thread wanted
-    /// to sleep and how long it did.
+    /// Returns true if a clock disruption has invalidated all measurements so far. `sleep` holds
+    /// the requested and the actual duration of this thread's sleep.
     pub(crate) fn look(&mut self, now: Instant, sleep: Option<(Duration, Duration)>) -> bool {
         let mut found = sleep.and_then(|(asked, slept)| overslept(asked, slept));
         let is_due = |watch: &ClockWatch| now.since(watch.looked_at()) >= LOOK_PAUSE;
@@ -56,7 +56,7 @@ impl Clocks {
         true
     }
 
-    /// The true time, with the moment that it is of, if it is time to tell it again.
+    /// The bounds on the true time and the instant they refer to, if a refresh is due.
     pub(crate) fn true_time(
         &mut self,
         now: Instant,

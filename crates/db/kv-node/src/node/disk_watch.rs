@@ -1,4 +1,4 @@
-//! Is this node's disk fit to run on?
+//! Detects a hung disk.
 //!
 //! The cores decide whether the disk is fit for a leader: `raft` detects a stalled write,
 //! `group-core` a disk that is full or much slower than its peers'. This module detects a disk that
@@ -11,19 +11,19 @@ use stdx::Instant;
 
 use crate::clock;
 
-/// How long the log thread has to prove that it is alive, once it was found to hang: it may be the
-/// whole process, or the machine, that stood still.
+/// The grace period for a log thread that appears to hang: the whole process or machine may have
+/// been paused.
 const HANG_CONFIRMATION: Duration = Duration::from_secs(1);
 
-/// Since when the log thread has been waiting for the operating system.
+/// The start time of the log thread's current disk call.
 #[derive(Debug, Default)]
 pub(crate) struct DiskCalls {
-    /// In nanoseconds of the node's clock; zero while it isn't.
+    /// In nanoseconds of the node's clock; zero between calls.
     since: AtomicU64,
 }
 
 impl DiskCalls {
-    /// Does something that may wait for the disk.
+    /// Runs a call that may block on the disk.
     pub(crate) fn watched<T>(&self, call: impl FnOnce() -> T) -> T {
         self.since
             .store(clock::now().as_nanos().max(1), Ordering::Relaxed);
@@ -38,10 +38,10 @@ impl DiskCalls {
     }
 }
 
-/// Finds out that a call never comes back.
+/// Detects a call that never returns.
 #[derive(Debug, Default)]
 pub(crate) struct Hang {
-    /// The call that took too long, and when that was seen first.
+    /// The start of the overdue call, and when it was first detected.
     suspect: Option<(Instant, Instant)>,
 }
 

@@ -12,7 +12,7 @@ pub(crate) struct OtherGrpc {
 }
 
 impl OtherGrpc {
-    /// A way on which so many wait at most.
+    /// A queue of at most `backlog` connections.
     pub(crate) fn new(backlog: usize) -> Self {
         let (sender, receiver) = mpsc::channel(backlog);
         Self {
@@ -21,7 +21,7 @@ impl OtherGrpc {
         }
     }
 
-    /// The other end, once.
+    /// Takes the receiver. `Some` only once.
     pub(crate) fn take(&self) -> Option<mpsc::Receiver<Stream>> {
         self.receiver.lock().take()
     }

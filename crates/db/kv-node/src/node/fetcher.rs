@@ -20,7 +20,7 @@ struct State {
     closed: bool,
 }
 
-/// The way to the reading thread. Bounded: Raft asks for one piece per follower at a time.
+/// The queue of the reading thread. Bounded: Raft has one fetch per follower at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,

@@ -5,7 +5,7 @@ use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use kv_core::Batch;
 
-/// Who says so.
+/// The source of a full-disk report.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub(crate) enum Finder {
@@ -17,7 +17,7 @@ pub(crate) enum Finder {
     Checkpoint = 4,
 }
 
-/// For how long a leader takes no writes.
+/// How long a leader refuses writes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Refusal {
     UntilAnotherLeads,
@@ -37,7 +37,7 @@ impl FullDisk {
         self.found.load(Ordering::Acquire) != 0
     }
 
-    /// Whether one of them finds it full.
+    /// Whether this source reports a full disk.
     pub(crate) fn is_found_by(&self, finder: Finder) -> bool {
         self.found.load(Ordering::Acquire) & finder as u8 != 0
     }
@@ -52,8 +52,8 @@ impl FullDisk {
         self.is_alone.store(is_alone, Ordering::Release);
     }
 
-    /// Whether a leader with this disk turns commands down: `None` if it takes them, else how long
-    /// that will last.
+    /// Whether a leader with this disk refuses a batch: `None` if it accepts it, otherwise for how
+    /// long.
     ///
     /// If no other node can lead, deletions are accepted, so that users can free space.
     pub(crate) fn refusal(&self, batch: &Batch) -> Option<Refusal> {

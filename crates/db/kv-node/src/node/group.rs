@@ -23,25 +23,26 @@ use crate::trace::Record;
 use crate::transport::reply::ReplyBatch;
 use crate::transport::submission::{LocalOutcome, Responder};
 
-/// Applied bytes between two places where the log may be cut.
+/// Applied bytes between two possible compaction points.
 const MARK_BYTES: u64 = 1 << 20;
 
 /// One group.
 pub(crate) type Group = group_core::Group<Shell>;
 
-/// What a group has of this node.
+/// The node's implementation of a group's host.
 pub(crate) struct Shell {
     pub(crate) replica: Arc<Replica>,
     /// For the trace; empty if there is none.
     pub(crate) notes: Vec<Record>,
-    /// What people who look at the log were told.
+    /// The commit index last shown in a text log.
     pub(crate) commit_shown: LogIndex,
-    /// Flushed between two entries, and in every turn of the worker.
+    /// Flushed between entries, and in every iteration of the worker.
     pub(crate) replies: ReplyBatch<LocalOutcome>,
 }
 
 impl Shell {
-    /// Records of the system may have changed. Only the home group and group 0 have any.
+    /// Publishes the system records, which may have changed. Only the home group and group 0 have
+    /// any.
     pub(crate) fn tell_system(&self) {
         let replica = &self.replica;
         match replica.group {
@@ -226,7 +227,7 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
     Group::new(shell.replica.group, raft, config, shell)
 }
 
-/// Applies committed entries, and tells the rest of the node.
+/// Applies committed entries, and notifies the rest of the node.
 pub(crate) fn apply(group: &mut Group, committed: Committed) -> Result<(), EngineError> {
     let began = std::time::Instant::now();
     let count = committed.entries.len();

@@ -1,7 +1,7 @@
-//! The groups of a worker, and which of them have something to do.
+//! The groups of a worker, and which of them have work.
 //!
-//! A node may have a thousand groups, and most of them do nothing. So a group is *awake* only from when something came for
-//! it until it wants nothing more, and a turn of the worker costs nothing for the others.
+//! A node may have a thousand groups, most of them idle. A group is *awake* only from an input
+//! until its work is done, and the others cost nothing in an iteration of the worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +13,16 @@ use crate::node::group::Group;
 #[derive(Default)]
 pub(super) struct Groups {
     awake: BTreeMap<GroupId, Box<Group>>,
-    /// The others, and when each wants to be woken.
+    /// The sleeping groups, each with its wake-up time.
     asleep: BTreeMap<GroupId, (Box<Group>, Option<Instant>)>,
     /// The same times, in order.
     timers: BTreeSet<(Instant, GroupId)>,
-    /// Sleepers for which fewer submissions than these aren't worth waking: see [`Group::enough`].
+    /// Sleeping groups that are batching, each with the number of submissions that wakes it: see
+    /// [`Group::enough`].
     batching: BTreeMap<GroupId, usize>,
-    /// Sleepers whose leases are measured with the true time.
+    /// Sleeping groups whose leases are measured in true time.
     timed: BTreeSet<GroupId>,
-    /// Those that were awake since their status was published.
+    /// Groups that have been awake since their status was published.
     outdated: BTreeSet<GroupId>,
 }
 
@@ -42,18 +43,18 @@ impl Groups {
         self.awake.remove(&id).map(|group| *group)
     }
 
-    /// Whether there are others than the home group.
+    /// Whether there are groups besides the home group.
     pub(super) fn are_several(&self) -> bool {
         self.awake.len() + self.asleep.len() > 1
     }
 
-    /// Every group, awake or not. What changes one has to wake it.
+    /// All groups, awake or not. A group must be woken before it is changed.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {
         let asleep = self.asleep.values().map(|(group, _)| group);
         self.awake.values().chain(asleep).map(Box::as_ref)
     }
 
-    /// Wakes a group that something came for.
+    /// Wakes a group that has input.
     pub(super) fn wake(&mut self, id: GroupId) -> Option<&mut Group> {
         if let Some((group, due)) = self.asleep.remove(&id) {
             if let Some(due) = due {
@@ -66,38 +67,38 @@ impl Groups {
         self.awake.get_mut(&id).map(Box::as_mut)
     }
 
-    /// Wakes all.
+    /// Wakes all groups.
     pub(super) fn wake_all(&mut self) {
         while let Some((&id, _)) = self.asleep.first_key_value() {
             self.wake(id);
         }
     }
 
-    /// Wakes those that wanted to be woken by now.
+    /// Wakes the groups whose timers are due.
     pub(super) fn wake_due(&mut self, now: Instant) {
         while let Some(&(_, id)) = self.timers.first().filter(|(due, _)| *due <= now) {
             self.wake(id);
         }
     }
 
-    /// Wakes those that need to know the true time.
+    /// Wakes the groups that need the true time.
     pub(super) fn wake_timed(&mut self) {
         while let Some(&id) = self.timed.first() {
             self.wake(id);
         }
     }
 
-    /// Those that are awake.
+    /// The awake groups.
     pub(super) fn awake(&mut self) -> impl Iterator<Item = &mut Group> {
         self.awake.values_mut().map(Box::as_mut)
     }
 
-    /// One of them.
+    /// A group, if it is awake.
     pub(super) fn if_awake(&self, id: GroupId) -> Option<&Group> {
         self.awake.get(&id).map(Box::as_ref)
     }
 
-    /// All have done what there was to do: who is awake goes to sleep.
+    /// Puts the awake groups to sleep, once their work is done.
     pub(super) fn rest(&mut self, now: Instant) {
         // A quiesced group normally has no timer.
         let active = self.awake.len() + self.timers.len();
@@ -113,12 +114,12 @@ impl Groups {
         }
     }
 
-    /// When the first wants to be woken.
+    /// The earliest wake-up time.
     pub(super) fn due(&self) -> Option<Instant> {
         self.timers.first().map(|(due, _)| *due)
     }
 
-    /// How many submissions are worth an entry, where one isn't.
+    /// For each group that is batching, the number of submissions that closes its window.
     pub(super) const fn batching(&self) -> &BTreeMap<GroupId, usize> {
         &self.batching
     }
@@ -127,7 +128,7 @@ impl Groups {
         !self.timed.is_empty()
     }
 
-    /// Those whose status is to be published, once. All are asleep.
+    /// Takes the groups whose status must be published. All groups must be asleep.
     pub(super) fn take_outdated(&mut self) -> impl Iterator<Item = &Group> {
         let outdated = core::mem::take(&mut self.outdated).into_iter();
         outdated.filter_map(|id| Some(&*self.asleep.get(&id)?.0))

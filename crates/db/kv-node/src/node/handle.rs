@@ -26,16 +26,16 @@ use crate::transport::Transport;
 use crate::transport::reply::ReplySender;
 use crate::transport::submission::{Responder, Submission};
 
-/// How long a change of members or of the leader may take.
+/// The timeout of a membership change or leadership transfer.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The first pause before another attempt to find the leader; it doubles.
+/// The initial backoff between attempts to find the leader; it doubles.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
-/// How long a leader that was replaced is still listened to.
+/// How long a deposed leader's reply is still awaited.
 const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(250);
 
-/// The end of the time that something may take.
+/// The deadline of a request.
 #[derive(Clone, Copy, Debug)]
 struct Deadline(Instant);
 
@@ -86,7 +86,7 @@ impl ReplicaHandle {
         &self.replica.node
     }
 
-    /// The same for commands that concern this group alone.
+    /// Executes commands that concern only this group.
     pub(crate) async fn execute_in_group(
         &self,
         mut batch: Batch,
@@ -94,7 +94,8 @@ impl ReplicaHandle {
         self.execute_in_place(&mut batch).await
     }
 
-    /// The same; what certainly wasn't executed for want of a leader is in `batch` again.
+    /// As `execute_in_group`. Commands that were not executed for lack of a leader remain in
+    /// `batch`.
     pub(crate) async fn execute_in_place(
         &self,
         batch: &mut Batch,
@@ -156,7 +157,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Hands commands to this node's Raft thread. Gives them back if this node doesn't lead.
+    /// Submits commands to this node's Raft thread. Returns them if this node is not the leader.
     async fn execute_here(&self, batch: Batch) -> Result<Outcome, (ExecuteError, Batch)> {
         let replica = &*self.replica;
         if replica.node.shutting_down.load(Ordering::Acquire) {
@@ -222,7 +223,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// A linearizable view right now, without waiting: at the leader while its lease runs.
+    /// A linearizable view without waiting: at the leader, while its lease is valid.
     pub(crate) fn try_read(&self) -> Option<ReadGuard<'_>> {
         let epoch = self.replica.published.begin_read()?;
         Some(ReadGuard {
@@ -231,13 +232,13 @@ impl ReplicaHandle {
         })
     }
 
-    /// Waits until everything acknowledged before this call is applied here; then
-    /// [`Self::view`] is linearizable. Cheap at a leader with a lease, and at the holder of a read
-    /// lease with no entry in flight.
+    /// Waits until everything acknowledged before this call is applied here; then [`Self::view`] is
+    /// linearizable. Cheap at a leader with a lease, and at the holder of a read lease with no
+    /// entry in flight.
     ///
     /// # Errors
     ///
-    /// When that can't be made sure in time. Nothing happened.
+    /// When that cannot be confirmed in time. The call has no effect.
     pub(crate) async fn read_barrier(&self) -> Result<(), ReadError> {
         if self.try_read().is_some() {
             return Ok(());
@@ -307,7 +308,7 @@ impl ReplicaHandle {
         is_current
     }
 
-    /// Whether this node follows and its log can't be written: it applies nothing more.
+    /// Whether this node is a follower that cannot write its log, and so applies nothing more.
     fn is_left_behind(&self) -> bool {
         let replica = &*self.replica;
         let hangs =
@@ -317,7 +318,8 @@ impl ReplicaHandle {
                 || replica.node.disk_calls.since().is_some_and(hangs))
     }
 
-    /// What is applied here: linearizable right after [`Self::read_barrier`], else maybe old.
+    /// The locally applied state: linearizable right after [`Self::read_barrier`], otherwise
+    /// possibly stale.
     pub(crate) fn view(&self) -> ReadView<'_> {
         self.replica.engine.view()
     }
@@ -340,7 +342,7 @@ impl ReplicaHandle {
         drop(leadership.wait_for(ready).await);
     }
 
-    /// Adds a node as a learner: it gets the log and has no vote.
+    /// Adds a node as a learner: it receives the log but does not vote.
     ///
     /// # Errors
     ///
@@ -350,7 +352,7 @@ impl ReplicaHandle {
         self.change(MembershipChange::AddLearner(node)).await
     }
 
-    /// Gives a learner that has caught up a vote.
+    /// Promotes a learner that has caught up to voter.
     ///
     /// # Errors
     ///
@@ -359,7 +361,7 @@ impl ReplicaHandle {
         self.change(MembershipChange::Promote(node)).await
     }
 
-    /// Takes a member out and in again, without a vote and with any data directory.
+    /// Removes a member and adds it again as a learner, with any data directory.
     pub(crate) async fn replace(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
         let members = || self.replica.published.snapshot().membership;
         if node == self.node().identity.node {
@@ -382,7 +384,7 @@ impl ReplicaHandle {
         self.admin(|answer| Admin::Change { change, answer }).await
     }
 
-    /// Hands leadership to another voter, or to the best one. Returns the new leader.
+    /// Transfers leadership to a voter, or to the best one. Returns the new leader.
     ///
     /// # Errors
     ///
@@ -416,13 +418,13 @@ impl ReplicaHandle {
         })
     }
 
-    /// Whether this node has a vote.
+    /// Whether this node is a learner.
     pub(crate) fn is_learner(&self) -> bool {
         self.replica.published.snapshot().role == Role::Learner
     }
 }
 
-/// Why nothing was executed when it couldn't be made sure that this node is up to date.
+/// Converts the error of a failed read barrier. Nothing was executed.
 pub(crate) const fn execute_error(error: ReadError) -> ExecuteError {
     match error {
         ReadError::ShuttingDown => ExecuteError::ShuttingDown,

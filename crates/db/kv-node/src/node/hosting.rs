@@ -1,14 +1,14 @@
-//! The groups that a node has beside the home group: which are on disk, and how one begins.
+//! A node's groups other than the home group: their layout on disk, and their creation.
 //!
 //! ```text
-//! groups/N/GROUP       "kontiki-group 1", then "voters " and the nodes that the group began with, none if this isn't one
-//!                      of them; "kontiki-group 2" for group 0
+//! groups/N/GROUP       "kontiki-group 1" ("kontiki-group 2" for group 0), then "voters " and the
+//!                      group's initial nodes; none if this node is not one of them
 //! groups/N/engine      as the home group's `engine`
 //! groups/N/snapshots   as the home group's `snapshots`
 //! groups/N/LEFT        if the node left the group: see `leaving.rs`
 //! ```
 //!
-//! The log is the same for all groups.
+//! All groups share one log.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -35,10 +35,11 @@ use crate::node::status::Role;
 
 const VERSION_LINE: &str = "kontiki-group 1";
 
-/// That of group 0. A release that looks for configurations in the home group must not start with those that it finds there.
+/// The version line of group 0. It locks out releases that would read stale configurations from the
+/// home group.
 const CONTROLLER_VERSION_LINE: &str = "kontiki-group 2";
 
-/// The directories of groups, whether the node takes part in them or not.
+/// The directories of groups, whether or not the node is still a member.
 fn directories(data_dir: &Path) -> Result<Vec<(GroupId, PathBuf)>, StartError> {
     let dir = data_dir.join("groups");
     let failed = |source| StartError::Io {
@@ -68,7 +69,7 @@ pub(crate) fn left_on_disk(data_dir: &Path) -> Result<Vec<GroupId>, StartError> 
     Ok(groups.into_iter().map(|(group, _)| group).collect())
 }
 
-/// The groups on disk, each with the nodes that it began with.
+/// The groups on disk, each with its initial voters.
 pub(crate) fn on_disk(data_dir: &Path) -> Result<Vec<(GroupId, Vec<NodeId>)>, StartError> {
     let mut groups = Vec::new();
     for (group, dir) in directories(data_dir)? {
@@ -107,7 +108,7 @@ fn parse(file: &Path, text: &str) -> Result<Vec<NodeId>, StartError> {
     Ok(voters.into_iter().map(NodeId::new).collect())
 }
 
-/// Makes a group that is new to this node. May wait for the disk.
+/// Creates a group that is new to this node. May block on the disk.
 fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Group, StartError> {
     let dir = group_dir(&shared.config.data_dir, group);
     let failed = |source| StartError::Io {
@@ -146,7 +147,7 @@ fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Grou
     Ok(assemble(shared, recovered))
 }
 
-/// Puts a group together from what it has on disk.
+/// Builds a group from its recovered state.
 pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
     let Recovered {
         group,
@@ -175,7 +176,7 @@ pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
 }
 
 impl ReplicaHandle {
-    /// The same node for another of its groups, if that is here.
+    /// A handle to this node's replica of another group, if it has one.
     pub(crate) fn of_group(&self, group: GroupId) -> Option<Self> {
         Some(Self {
             replica: self.node().replicas.get(group)?,
@@ -183,8 +184,8 @@ impl ReplicaHandle {
         })
     }
 
-    /// Takes part in a group that begins with these members, each of which has to do the same; or in one that takes this
-    /// node in, if there are none. Nothing happens if it is here already.
+    /// Creates a replica of a group, unless one exists. `voters` are the initial members of a new
+    /// group, each of which must do the same; empty when joining an existing group.
     pub(crate) async fn host(&self, group: GroupId, voters: Vec<NodeId>) -> Result<(), StartError> {
         if self.node().replicas.retire(group, false) {
             return Ok(());

@@ -21,7 +21,7 @@ use crate::node::left::Memory;
 use crate::transport::received::Received;
 use crate::transport::submission::Submission;
 
-/// Bounds of what may wait.
+/// The capacity of the inbox.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) submissions_max: usize,
@@ -36,10 +36,10 @@ pub(crate) struct Reader {
     pub(crate) answer: oneshot::Sender<Result<(), ReadError>>,
 }
 
-/// An operator's wish.
+/// An administrative request.
 #[derive(Debug)]
 pub(crate) enum Admin {
-    /// Change the members; answered when the change is committed.
+    /// Changes the membership; answered when the change is committed.
     Change {
         change: MembershipChange,
         answer: oneshot::Sender<Result<(), AdminError>>,
@@ -51,7 +51,7 @@ pub(crate) enum Admin {
     },
 }
 
-/// Everything else. Each kind is bounded by what the worker itself asked for, or by operators.
+/// All other messages. Each kind is bounded by the worker's own requests, or by operators.
 #[derive(Debug)]
 pub(crate) enum Control {
     /// The log thread made these writes durable, in order.
@@ -70,23 +70,23 @@ pub(crate) enum Control {
         index: LogIndex,
     },
     SnapshotFailed(GroupId, SnapshotFailure),
-    /// The state machine is durable through this index: the log may be cut behind it.
+    /// The state machine is durable through this index, so the log may be compacted up to it.
     Compact {
         group: GroupId,
         through: LogIndex,
         spares: Spares,
     },
-    /// Take one more group in.
+    /// Adds a group.
     Host(Box<Group>),
-    /// Other nodes have the group.
+    /// The group has moved to other nodes.
     Leaving(GroupId, Step),
-    /// Call this here, and on the log thread.
+    /// Calls this function on the Raft thread and on the log thread.
     Run(fn()),
-    /// Refuse new work, answer what waits, stop.
+    /// Refuses new work, answers pending requests, and stops.
     Stop,
 }
 
-/// What was taken out at once. Reused, so that its buffers are.
+/// The drained contents of the inbox. Reused to keep its buffers.
 #[derive(Debug, Default)]
 pub(crate) struct Drained {
     pub(crate) submissions: Vec<Submission>,
@@ -104,7 +104,7 @@ impl Drained {
     }
 }
 
-/// Why something was not taken in.
+/// Why a message was refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Refusal {
     Full,
@@ -116,13 +116,13 @@ struct State {
     waiting: Drained,
     submission_bytes: usize,
     message_bytes: usize,
-    /// The worker's, while it waits.
+    /// The worker's waker, while it waits.
     waker: Option<Waker>,
     batching: Batching,
     closed: bool,
 }
 
-/// Whether the submissions that wait are worth waking the worker, if they are few bytes.
+/// Decides whether queued submissions of few bytes are worth waking the worker.
 #[derive(Debug, Default)]
 struct Batching {
     /// For each group that is batching, the number of further submissions that it waits for.
@@ -148,7 +148,7 @@ impl Batching {
 }
 
 impl State {
-    /// Something is there that the worker should look at now.
+    /// Whether something needs the worker now.
     fn is_urgent(&self) -> bool {
         let Drained {
             controls,
@@ -163,7 +163,7 @@ impl State {
     }
 }
 
-/// The worker's entrance.
+/// The worker's input queue.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     state: Mutex<State>,
@@ -178,7 +178,7 @@ impl Inbox {
         }
     }
 
-    /// Commands for the log. Gives them back if they are refused.
+    /// Queues commands for the log. Returns them if they are refused.
     pub(crate) fn submit(&self, submission: Submission) -> Result<(), (Refusal, Submission)> {
         let mut state = self.state.lock();
         if state.closed {
@@ -199,7 +199,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// Messages of another node. False if they were dropped, which Raft repairs.
+    /// Queues a peer's messages. Returns false if they were dropped; Raft retransmits them.
     pub(crate) fn receive(&self, received: Received) -> bool {
         let mut state = self.state.lock();
         let bytes = state.message_bytes + received.bytes;
@@ -213,7 +213,7 @@ impl Inbox {
         true
     }
 
-    /// A read to be confirmed.
+    /// Queues a read for confirmation.
     pub(crate) fn read(&self, reader: Reader) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         if state.closed {
@@ -236,7 +236,7 @@ impl Inbox {
         }
     }
 
-    /// Takes nothing any more, and drops what waits.
+    /// Closes the inbox and drops its contents.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
@@ -248,8 +248,8 @@ impl Inbox {
 
     /// Sets how many submissions are `enough` for each group that is batching.
     ///
-    /// Fewer don't wake the worker unless they are many bytes: it could do nothing with them yet,
-    /// and to be woken for each costs more than they do.
+    /// Fewer wake the worker only if they are large: it could not propose them yet, and a wake-up
+    /// costs more than a submission.
     pub(crate) fn gather(&self, enough: &BTreeMap<GroupId, usize>) {
         let State {
             batching, waiting, ..
@@ -281,7 +281,7 @@ impl Inbox {
     }
 }
 
-/// Wakes the worker if it waits: a busy one looks again by itself.
+/// Wakes the worker if it is waiting; a busy one checks again by itself.
 fn ring(mut state: MutexGuard<'_, State>) {
     let is_urgent = state.is_urgent();
     let waker = state.waker.take_if(|_| is_urgent);
@@ -291,14 +291,14 @@ fn ring(mut state: MutexGuard<'_, State>) {
     }
 }
 
-/// What the Raft thread does.
+/// A step of the Raft thread in leaving a group.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// It takes part in the group no more; the answer comes when that is so.
+    /// Suspends the replica; answered once it is suspended.
     Rest(oneshot::Sender<Memory>),
-    /// It does again.
+    /// Resumes the replica.
     Resume,
-    /// A group that rests is forgotten; the answer comes when that is durable.
+    /// Removes a suspended replica from the log; answered once that is durable.
     Forget(oneshot::Sender<()>),
 }
 

@@ -1,9 +1,9 @@
-//! Reads that a new leader serves before it has committed anything: of everything that the
-//! undecided end of the old leader's log can't have changed.
+//! Inherited reads: before it has committed anything, a new leader serves the keys that the
+//! undecided tail of the old leader's log (the *limbo*) cannot have changed.
 //!
-//! Entries change keys in two ways: by what their commands say, and by the time that they carry,
-//! at which keys expire. So besides the keys in limbo, those wait whose deadline, or that of a
-//! hash field, is not after the latest time in limbo.
+//! Entries change keys by their commands, and by their timestamps, at which keys expire. So besides
+//! the keys in limbo, a read waits for any key whose deadline, or that of a hash field, is not
+//! after the latest timestamp in limbo.
 
 pub(crate) mod guard;
 
@@ -19,7 +19,7 @@ use crate::clock;
 pub(crate) struct Inheritance {
     basis: Inherited,
     limbo: LimboIndex,
-    /// The latest count of the cluster's time in limbo.
+    /// The latest cluster time in limbo.
     latest_ms: u64,
 }
 
@@ -33,7 +33,7 @@ pub enum Scope<'a> {
 }
 
 impl Inheritance {
-    /// Goes through the limbo; once for each new leader.
+    /// Indexes the limbo; called once for each new leader.
     pub(crate) fn new(raft: &Raft, basis: Inherited) -> Self {
         let mut latest_ms = 0;
         let limbo = raft.limbo_index(basis, |payload, limbo| {
@@ -50,18 +50,18 @@ impl Inheritance {
         }
     }
 
-    /// Whether it is still what the core says.
+    /// Whether it still matches the core's state.
     pub(crate) fn is_of(&self, basis: Inherited) -> bool {
         self.basis == basis
     }
 
-    /// To be asked after the state was looked at.
+    /// Whether it is still valid. Call it after reading the state.
     pub(crate) fn is_running(&self) -> bool {
         clock::now() < self.basis.until
     }
 
-    /// Whether a read has the same answer whatever becomes of the limbo. `next_deadline` is the
-    /// earliest of any key.
+    /// Whether a read has the same result whether or not the limbo commits. `next_deadline` is the
+    /// earliest deadline of any key.
     pub(crate) fn settles(
         &self,
         scope: Scope<'_>,

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use crate::transport::{Book, FrameError, Joined};
 
-/// Pause between two such rounds, and between two looks at whether a learner can be promoted.
+/// The pause between rounds of join requests, and between checks whether a learner can be promoted.
 pub(crate) const JOIN_PAUSE: Duration = Duration::from_millis(250);
 
 /// Asks the members in turn, following redirects, until one succeeds. The error is the last

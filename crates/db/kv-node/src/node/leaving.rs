@@ -2,11 +2,11 @@
 //!
 //! 1. The replica is suspended: it takes part in nothing and gets no requests. Waiting requests are
 //!    retried elsewhere.
-//! 2. Only then group 0 is asked whether the group is still to be elsewhere. Had it been given back to this node,
-//!    what it acknowledged since would be lost.
-//! 3. A few words are written down that a later place among the group's nodes has to begin with: see [`Memory`].
-//! 4. Without its `GROUP` file the group is no more. Log, engine and snapshots follow; what a crash leaves of them, the next
-//!    start removes.
+//! 2. Only then is group 0 asked whether the group is still placed elsewhere. If it had been
+//!    reassigned to this node, what the replica acknowledged since would be lost.
+//! 3. The state that a future replica of the group must start from is persisted: see [`Memory`].
+//! 4. Deleting the `GROUP` file commits the removal. Log, engine and snapshots follow; the next
+//!    start removes whatever a crash leaves of them.
 
 use core::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::node::log_writer::Job;
 use crate::node::worker::Worker;
 use crate::snapshot;
 
-/// Between two attempts to ask group 0, or to write something down.
+/// The pause before retrying a query to group 0 or a write to disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl Worker {
@@ -56,7 +56,8 @@ impl Worker {
 }
 
 impl ReplicaHandle {
-    /// Leaves a group that is elsewhere, as far as this node knows. If it is to be here after all, it goes on.
+    /// Leaves a group that, as far as this node knows, is placed elsewhere. The replica resumes if
+    /// that turns out to be wrong.
     pub(crate) async fn leave(self, group: GroupId) {
         let own = self.node().identity.node;
         let shared = &self.replica;

@@ -16,11 +16,11 @@ const REMOVE_ATTEMPTS: u32 = 200;
 
 const REMOVE_PAUSE: Duration = Duration::from_millis(10);
 
-/// What a node must not forget of a group that it left, should the group come back: its vote, and where its log ended. With
-/// both it votes as if it had never been away.
+/// The state that a node keeps of a group that it left: its vote and its last log position. If the
+/// group returns, the node votes as if it had never left.
 ///
 /// ```text
-/// groups/N/LEFT    kontiki-left 1 | term TERM | voted for NODE, 0 for nobody | log ended at INDEX of term TERM
+/// groups/N/LEFT    kontiki-left 1 | term TERM | voted for NODE, 0 for none | log ended at INDEX of term TERM
 /// ```
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Memory {
@@ -42,7 +42,7 @@ impl Memory {
         }
     }
 
-    /// What is remembered of the group in this directory; nothing if this node never left it.
+    /// Reads the state in a group's directory; the default if this node never left the group.
     pub(crate) fn read(dir: &Path) -> Result<Self, StartError> {
         let file = dir.join("LEFT");
         let text = match fs::read_to_string(&file) {
@@ -97,7 +97,7 @@ impl Memory {
         )
     }
 
-    /// The vote that counts: the later one.
+    /// Restores the saved vote if its term is newer.
     pub(crate) fn recall(&self, restored: &mut Restored) {
         if self.vote.term > restored.hard_state.term {
             restored.hard_state = self.vote;
@@ -105,7 +105,7 @@ impl Memory {
     }
 }
 
-/// Writes down what must not be forgotten; then the group is no more.
+/// Persists the state to keep, then commits the group's removal.
 pub(crate) fn give_up(dir: &Path, memory: Memory) -> io::Result<()> {
     files::replace(&dir.join("LEFT"), memory.to_text().as_bytes())?;
     let file = dir.join("GROUP");
@@ -115,7 +115,7 @@ pub(crate) fn give_up(dir: &Path, memory: Memory) -> io::Result<()> {
     }
 }
 
-/// Whether a directory is that of a group that this node has left, and that didn't come back.
+/// Whether a directory belongs to a group that this node has left and not rejoined.
 pub(crate) fn is_left(dir: &Path) -> bool {
     dir.join("LEFT").exists() && !dir.join("GROUP").exists()
 }

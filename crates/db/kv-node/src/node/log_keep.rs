@@ -1,20 +1,20 @@
 //! The amount of log that may accumulate before a checkpoint.
 //!
-//! It follows the size of the data: a log of many times the data is only room and a long restart.
+//! It scales with the data: a log many times larger only wastes space and slows a restart.
 
 use engine::EngineStats;
 use stdx::ByteSize;
 
 use crate::config::Config;
 
-/// A checkpoint is due when the log has grown to so many times the data: it writes the data once at
-/// most, so it adds no more than a quarter to what the log costs.
+/// A checkpoint is due when the log reaches this multiple of the data. It writes the data at most
+/// once, so it adds at most a quarter to the log's I/O.
 const LOG_PER_DATA: u64 = 4;
 
 /// The minimum, because even a small checkpoint costs several syncs.
 const LOG_LEAST: ByteSize = ByteSize::mib(32);
 
-/// How many bytes may be applied before a checkpoint lets the log be cut.
+/// The applied bytes after which a checkpoint is due, so that the log can be compacted.
 pub(crate) fn log_max(config: &Config, stats: &EngineStats, is_disk_full: bool) -> u64 {
     let most = config.checkpoint_log.get();
     let least = most.min(LOG_LEAST.get());

@@ -21,10 +21,10 @@ use crate::node::inbox::Control;
 use crate::node::shared::Shared;
 use crate::snapshot;
 
-/// How often a write that found the disk full is tried again.
+/// The pause before a write to a full disk is retried.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often the size of the log is looked at.
+/// The interval at which the log's size is measured.
 const USAGE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Work for the log thread.
@@ -34,11 +34,11 @@ pub(crate) enum Job {
     Compact(GroupId, LogBase),
     /// Records the commit index in a text log, for human readers.
     ShowCommit(GroupId, LogIndex),
-    /// What the log keeps for later goes, too.
+    /// Also removes the log's spare segments.
     SaveRoom,
     /// See [`Control::Run`].
     Run(fn()),
-    /// This node has left the group; the answer comes when the log has forgotten it.
+    /// Removes a group that this node has left from the log; answered once that is done.
     Forget(GroupId, oneshot::Sender<()>),
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct LogQueue {
 }
 
 impl LogQueue {
-    /// Hands jobs over, in order; `jobs` is empty afterwards.
+    /// Queues jobs in order, and leaves `jobs` empty.
     pub(crate) fn push(&self, jobs: &mut Vec<Job>) {
         let mut state = self.state.lock();
         if state.jobs.is_empty() {
@@ -72,7 +72,7 @@ impl LogQueue {
         }
     }
 
-    /// Ends the thread: after what is queued if `finish`, else at once.
+    /// Stops the thread: after the queued jobs if `finish`, otherwise immediately.
     pub(crate) fn close(&self, finish: bool) {
         let mut state = self.state.lock();
         state.closed = true;
@@ -83,7 +83,7 @@ impl LogQueue {
         self.notifier.notify_one();
     }
 
-    /// Waits for jobs, unless there is something else to do; false when there will be none any more.
+    /// Waits for jobs, unless there is other work. Returns false once no more will come.
     fn take(&self, jobs: &mut Vec<Job>, is_busy: bool) -> bool {
         let mut state = self.state.lock();
         while state.jobs.is_empty() {
@@ -100,8 +100,8 @@ impl LogQueue {
         true
     }
 
-    /// Takes the cuts out of the queue. They make room, so they can't wait for writes that need some,
-    /// and they don't touch what those write.
+    /// Takes the compactions out of the queue. They free space, so they must not wait behind writes
+    /// that need it, and they do not overlap those writes.
     fn take_cuts(&self) -> Vec<(GroupId, LogBase)> {
         let mut state = self.state.lock();
         let cuts = state
@@ -119,7 +119,7 @@ impl LogQueue {
     }
 }
 
-/// What a write consists of, owned, so that the log can borrow it.
+/// The owned data of a write, which the log borrows.
 struct Write {
     group: GroupId,
     vote: Option<Vote>,
@@ -156,24 +156,24 @@ pub(crate) struct LogWriter {
     pub(crate) queue: Arc<LogQueue>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) snapshots: Arc<snapshot::Queue>,
-    /// Cuts to be made, also such that found no room before.
+    /// Pending compactions, including those that failed on a full disk.
     pub(crate) cuts: Vec<(GroupId, LogBase)>,
-    /// Groups that this node has left, and who waits until they are forgotten.
+    /// Groups that this node has left, each with the caller that awaits its removal.
     pub(crate) left: Vec<(GroupId, oneshot::Sender<()>)>,
     pub(crate) room: Room,
 }
 
-/// What the log has to give back. It does so bit by bit, because entries wait meanwhile.
+/// The state of space reclamation. It is incremental, because appends wait meanwhile.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
-    /// There is more.
+    /// More space may be reclaimable.
     is_left: bool,
-    /// Nothing is to be kept for later.
+    /// Spare segments are dropped too.
     is_short: bool,
 }
 
 impl LogWriter {
-    /// Works until the queue is closed.
+    /// Runs until the queue is closed.
     pub(crate) fn run(mut self) -> Result<(), String> {
         let mut jobs = Vec::new();
         let mut measured = Instant::now();
@@ -192,7 +192,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Does the jobs. False if the thread is to end in the middle of it.
+    /// Runs the jobs. Returns false if the thread must stop before they are done.
     fn work(&mut self, jobs: &mut Vec<Job>) -> Result<bool, WalError> {
         let mut persists = Vec::with_capacity(jobs.len());
         let mut commits = Vec::new();
@@ -250,7 +250,7 @@ impl LogWriter {
         Ok(true)
     }
 
-    /// Gives back some room if there is any.
+    /// Reclaims one file, if there is one.
     fn give_back(&mut self) -> Result<(), WalError> {
         let spares = if self.room.is_short {
             Spares::Drop
@@ -268,7 +268,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Cuts the log where it is due. The room is free after the next sync.
+    /// Runs the pending compactions. Their space is freed after the next sync.
     fn cut(&mut self) -> Result<(), WalError> {
         for (group, base) in mem::take(&mut self.cuts) {
             match self.on_disk(|log| log.compact(group, encode_base(&base))) {
@@ -281,7 +281,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Forgets groups; returns who waits until that is durable.
+    /// Removes groups from the log. Returns the callers to notify once that is durable.
     fn forget(&mut self) -> Result<Vec<oneshot::Sender<()>>, WalError> {
         let mut forgotten = Vec::new();
         for (group, answer) in mem::take(&mut self.left) {
@@ -298,8 +298,8 @@ impl LogWriter {
         Ok(forgotten)
     }
 
-    /// Writes; a full disk is waited out, because nothing is lost by that. False if the thread is
-    /// to end meanwhile.
+    /// Appends, retrying while the disk is full, which loses nothing. Returns false if the thread
+    /// must stop meanwhile.
     fn append(&mut self, appends: &[Append<'_>]) -> Result<bool, WalError> {
         let mut reported = false;
         loop {
@@ -336,7 +336,7 @@ impl LogWriter {
         }
     }
 
-    /// Does something to the log, under the eyes of the Raft thread: it may never end.
+    /// Runs a log operation under the Raft thread's hang detection.
     fn on_disk<T>(&mut self, call: impl FnOnce(&mut (dyn Log + 'static)) -> T) -> T {
         let log = &mut *self.log;
         self.shared.disk_calls.watched(|| call(log))

@@ -29,7 +29,7 @@ use crate::transport::{Asked, ITEM_BYTES_MAX, Owner, Transport, WeakTransport};
 
 /// The node as its transport sees it.
 pub(crate) struct PeerEndpoint {
-    /// The home group's.
+    /// The home group's replica.
     pub(crate) replica: Arc<Replica>,
     /// Set once the node runs. Weak, because the transport owns this endpoint.
     pub(crate) transport: std::sync::OnceLock<WeakTransport>,

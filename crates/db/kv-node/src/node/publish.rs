@@ -47,13 +47,13 @@ pub(crate) struct Published {
     /// End of the lease in nanoseconds of the node's clock; zero while reads may not be served.
     lease_until: AtomicU64,
     epoch: AtomicU64,
-    /// Followers may have shown everything up to here.
+    /// Followers may have exposed everything up to this index.
     floor: AtomicU64,
     applied: AtomicU64,
     leading: AtomicBool,
     /// A read used the lease, which the worker cannot see otherwise.
     was_read: AtomicBool,
-    /// Rings when the snapshot has other members, or other rules for them.
+    /// Notified when the snapshot's members or their policies change.
     members: watch::Sender<()>,
     inheritance: Mutex<Option<Arc<Inheritance>>>,
     pub(crate) read_lease: PublishedReadLease,
@@ -61,7 +61,7 @@ pub(crate) struct Published {
     snapshot: Mutex<Snapshot>,
 }
 
-/// Proof that the lease was running when a read began.
+/// Proof that the lease was valid when a read began.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaseEpoch(u64);
 
@@ -94,7 +94,7 @@ impl Published {
         (current && self.lease_is_running()).then_some(LeaseEpoch(epoch))
     }
 
-    /// After a read: whether it was right.
+    /// Ends a read: returns whether it was linearizable.
     pub(crate) fn confirm_read(&self, began: LeaseEpoch) -> bool {
         // The lease is checked first: seeing one granted after a revocation implies seeing the new
         // epoch.
@@ -121,13 +121,13 @@ impl Published {
         }
     }
 
-    /// Before a read without a lease: what a new leader may serve.
+    /// Starts a read without a lease: returns what a new leader may serve.
     pub(crate) fn begin_inherited(&self) -> Option<Arc<Inheritance>> {
         let inheritance = self.inheritance.lock().clone()?;
         inheritance.is_running().then_some(inheritance)
     }
 
-    /// After such a read: whether it was right.
+    /// Ends an inherited read: returns whether it was linearizable.
     pub(crate) fn confirm_inherited(&self, began: &Arc<Inheritance>) -> bool {
         let current = self.inheritance.lock();
         current

@@ -78,7 +78,7 @@ impl Schedule {
         now >= due.at
     }
 
-    /// A compaction that began with so much data has ended.
+    /// Records the end of a compaction that began with `bytes` of data.
     fn ended(&mut self, now: Instant, bytes: u64, is_done: bool) {
         if is_done {
             (self.peak_bytes, self.due) = (bytes, None);

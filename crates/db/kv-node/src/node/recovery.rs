@@ -1,4 +1,4 @@
-//! From what is on disk to a group that can run.
+//! Recovery: opens the log and the storage engines, and reconciles them.
 
 use core::time::Duration;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,8 @@ use crate::node::{hosting, renewing};
 use crate::snapshot;
 use crate::transport::Identity;
 
-/// How often a storage engine that was just closed is tried to be opened, and the pause in between.
+/// The number of attempts to reopen a storage engine that was just closed, and the pause between
+/// them.
 const REOPEN_ATTEMPTS: u32 = 200;
 const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 
@@ -38,24 +39,24 @@ const EAGER_BYTES_MAX: ByteSize = ByteSize::mib(32);
 const GROUPS_PER_THREAD: usize = 8;
 const OPEN_THREADS_MAX: usize = 8;
 
-/// What a node starts from.
+/// A node's recovered state.
 pub(crate) struct Recovery {
     pub(crate) log: Box<dyn Log>,
     pub(crate) home: Recovered,
-    /// The other groups that are here.
+    /// The other groups on this node.
     pub(crate) others: Vec<Recovered>,
 }
 
-/// What a group starts from.
+/// A group's recovered state.
 pub(crate) struct Recovered {
     pub(crate) group: GroupId,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) restored: Restored,
-    /// If the node left the group before.
+    /// The state kept if the node left the group before.
     pub(crate) memory: Memory,
 }
 
-/// Opens log and engines and makes them agree.
+/// Opens the log and the engines, and reconciles them.
 pub(crate) fn recover(
     config: &Config,
     data: &DataDir,
@@ -173,8 +174,8 @@ fn open_log(config: &Config, data: &DataDir, identity: Identity) -> Result<Opene
     })
 }
 
-/// Puts the files that people look at where they look first. The log replaces its files, so these
-/// are links to their names.
+/// Links the text log's files into the data directory, where users find them. The links are
+/// symbolic, because the log replaces its files.
 fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
     for name in ["logs.txt", "metadata.txt"] {
         let path = data.join(name);
@@ -299,7 +300,7 @@ fn open_engine_lazily(
     Ok(Arc::new(opened.map_err(failed)?))
 }
 
-/// Makes a new log, which begins behind what the engine holds already.
+/// Creates a new log that starts after the engine's applied index.
 pub(crate) fn begin_log(
     config: &Config,
     data: &DataDir,
@@ -311,7 +312,7 @@ pub(crate) fn begin_log(
     write_base(&mut *log, group, base)
 }
 
-/// Says that a log begins behind `base`, durably.
+/// Durably sets a log's base.
 pub(crate) fn write_base(
     log: &mut dyn Log,
     group: GroupId,
@@ -328,7 +329,8 @@ pub(crate) fn write_base(
     Ok(())
 }
 
-/// What a group's log and engine say together. `voters` are its members until the log is cut for the first time.
+/// Combines a group's log and engine into its Raft state. `voters` are its members until the log is
+/// first compacted.
 pub(crate) fn restore(
     written: wal::Recovered,
     engine: &dyn Engine,

@@ -5,7 +5,7 @@
 //! the home group and group 0, on which this depends.
 //!
 //! ```text
-//! groups/N/LOST    kontiki-lost 1 | `returns` once the others were asked to go on without this node
+//! groups/N/LOST    kontiki-lost 1 | `returns` once the node has requested its removal
 //! ```
 
 use core::time::Duration;
@@ -28,10 +28,10 @@ use crate::shards::ShardError;
 const VERSION_LINE: &str = "kontiki-lost 1\n";
 const RETURNS: &str = "kontiki-lost 1\nreturns\n";
 
-/// Between two looks at whether the others go on without this node.
+/// The interval between checks whether the group has removed this node.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
-/// Says that nothing in the directory of a group can be counted on.
+/// Marks a group's directory as untrustworthy.
 pub(crate) fn lose(dir: &Path) -> io::Result<()> {
     files::replace(&dir.join("LOST"), VERSION_LINE.as_bytes())
 }
@@ -40,7 +40,7 @@ pub(crate) fn is_lost(dir: &Path) -> bool {
     dir.join("LOST").exists()
 }
 
-/// Why a group isn't back yet.
+/// Why a group is not resynced yet.
 #[derive(Debug, thiserror::Error)]
 enum RenewError {
     #[error(transparent)]
@@ -54,12 +54,12 @@ enum RenewError {
 }
 
 impl ReplicaHandle {
-    /// Whether this node can't read what it had of a group.
+    /// Whether this node's data of a group is unreadable.
     pub(crate) fn has_lost(&self, group: GroupId) -> bool {
         is_lost(&group_dir(&self.node().config.data_dir, group))
     }
 
-    /// Gets a lost group back, however long it takes.
+    /// Resyncs a lost group, retrying indefinitely.
     pub(crate) async fn renew(self, group: GroupId) {
         let own = self.node().identity.node;
         tracing::warn!("{own} can't read what it had of {group}, and gets it from the others");

@@ -1,4 +1,4 @@
-//! A node that can't read its own data gets it from the others.
+//! Resyncs a node with unreadable data from its peers.
 //!
 //! The unreadable data may include a vote or an acknowledged entry, so the node must not keep its
 //! membership. It asks its peers to remove it and add it again as a learner with a new data
@@ -7,7 +7,7 @@
 //!
 //! If only the log is damaged, the storage engine is kept, and the leader sends only later entries.
 //!
-//! A crash in between is harmless: the next start finds a log that doesn't fit, and asks again.
+//! A crash in between is harmless: the next start finds an inconsistent log, and asks again.
 //!
 //! A running node that finds corruption restarts its program, which then does all of this.
 
@@ -36,14 +36,14 @@ use crate::node::{hosting, renewing};
 use crate::snapshot;
 use crate::transport::{self, Book, Identity};
 
-/// Where damaged files are until the node has its vote again: should the others be lost meanwhile,
-/// they are better than nothing.
+/// The directory that keeps damaged files until the node is a voter again, as a last resort if the
+/// peers are lost meanwhile.
 const ASIDE: &str = "damaged";
 
-/// Rounds over all other nodes before it is given up. They may start at the same time as this one.
+/// Rounds over all peers before giving up. They may be starting at the same time as this node.
 const ROUNDS: usize = 240;
 
-/// Whether a node can't start because its data isn't what it wrote.
+/// Whether a start failed because of corruption.
 pub(crate) fn is_damage(error: &StartError) -> bool {
     match error {
         StartError::Log(OpenError::Corrupt(_)) | StartError::Mismatch { .. } => true,
@@ -52,7 +52,7 @@ pub(crate) fn is_damage(error: &StartError) -> bool {
     }
 }
 
-/// Whether a start could repair what this node can't read now.
+/// Whether a restart could repair this node's unreadable data.
 pub(crate) fn is_possible(shared: &Shared) -> bool {
     let own = shared.identity.node;
     shared.replicas.all().iter().all(|replica| {
@@ -74,7 +74,8 @@ pub(crate) fn restart() -> io::Error {
     }
 }
 
-/// Has the others forget what this node promised. Returns who it is now; `damage` if there are none.
+/// Asks the peers to replace this node's membership. Returns its new identity, or `damage` if it
+/// has no peers.
 pub(crate) async fn ask_others(
     config: &Config,
     data: &DataDir,
@@ -115,7 +116,7 @@ pub(crate) async fn ask_others(
     Ok(identity)
 }
 
-/// Puts aside what is damaged, so that the node can start.
+/// Moves the damaged files aside, so that the node can start.
 pub(crate) fn put_aside(
     config: &Config,
     data: &DataDir,
@@ -159,8 +160,8 @@ pub(crate) fn put_aside(
     }
 }
 
-/// Where a log begins that follows on the engine. Who belongs to the cluster comes with the entries that
-/// follow: the last of them took this node in.
+/// The base of a log that continues from the engine. The membership arrives with later entries, the
+/// last of which added this node.
 fn base_of(engine: &dyn Engine) -> LogBase {
     LogBase {
         index: engine.applied(),
@@ -169,7 +170,8 @@ fn base_of(engine: &dyn Engine) -> LogBase {
     }
 }
 
-/// Moves a directory that may not be there. What is at the new place already came first, and says more.
+/// Moves a directory, if it exists. An existing destination is kept, since it is the earlier and
+/// more complete copy.
 fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     let moved = match to.exists() {
         true => fs::remove_dir_all(from),

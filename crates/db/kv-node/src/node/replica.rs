@@ -20,7 +20,7 @@ use crate::node::waiters::Waiters;
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
     pub(crate) published: Published,
-    /// How far this replica lags behind at most.
+    /// The bound on this replica's staleness.
     pub(crate) staleness: Staleness,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) time: Timekeeping,
@@ -32,7 +32,7 @@ pub(crate) struct Replica {
     is_retired: AtomicBool,
     /// Closes when the replica is dropped. Declared after the engine, because fields drop in order.
     pub(crate) used: watch::Sender<()>,
-    /// Last: see [`Shared::alive`].
+    /// Must be the last field: see [`Shared::alive`].
     pub(crate) node: Arc<Shared>,
 }
 
@@ -68,7 +68,7 @@ impl Replica {
         }
     }
 
-    /// Whether other nodes have the group now.
+    /// Whether the group has moved to other nodes.
     pub(crate) fn is_retired(&self) -> bool {
         self.is_retired.load(Ordering::Acquire)
     }
@@ -97,7 +97,7 @@ impl Replicas {
         replica.filter(|it| !it.is_retired())
     }
 
-    /// Says whether a replica is still, or again, to be asked. False if there is none.
+    /// Sets whether a replica is retired. Returns false if there is none.
     pub(crate) fn retire(&self, group: GroupId, is_retired: bool) -> bool {
         let replicas = self.0.read();
         let replica = replicas.get(&group);
@@ -105,7 +105,7 @@ impl Replicas {
         replica.is_some()
     }
 
-    /// The node has left the group.
+    /// Removes a group that the node has left.
     pub(crate) fn remove(&self, group: GroupId) -> Option<Arc<Replica>> {
         self.0.write().remove(&group)
     }
@@ -115,7 +115,7 @@ impl Replicas {
         self.0.read().values().cloned().collect()
     }
 
-    /// The node has ended. Replicas and node hold each other until then.
+    /// Drops all replicas when the node stops, which breaks their reference cycle with it.
     pub(crate) fn clear(&self) {
         let replicas = core::mem::take(&mut *self.0.write());
         // Outside the lock: it may be the end of an engine.

@@ -1,4 +1,4 @@
-//! The threads and tasks of a node, and how they end.
+//! The threads and tasks of a node, and their shutdown.
 
 use core::panic::AssertUnwindSafe;
 use core::time::Duration;
@@ -27,7 +27,7 @@ use crate::shards::cleanup;
 use crate::snapshot;
 use crate::transport::Transport;
 
-/// Runs a thread of the node. A failure or a panic in any of them is the end of the node.
+/// Spawns a thread of the node. An error or a panic in any of them is fatal to the node.
 pub(crate) fn spawn(
     shared: &Arc<Shared>,
     name: &str,
@@ -45,7 +45,7 @@ pub(crate) fn spawn(
     })
 }
 
-/// Ends the node, because going on could break its promises.
+/// Stops the node, because continuing could violate its guarantees.
 fn fail(shared: &Shared, reason: &str) {
     let node = shared.identity.node;
     tracing::error!("{node} can't go on: {reason}");
@@ -65,7 +65,7 @@ fn fail(shared: &Shared, reason: &str) {
     shared.inbox.close();
 }
 
-/// What has to be ended.
+/// The resources that a shutdown must stop.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) worker: JoinHandle<()>,
@@ -76,11 +76,11 @@ pub(crate) struct Running {
     pub(crate) fetcher: JoinHandle<()>,
     pub(crate) snapshots: JoinHandle<()>,
     pub(crate) tasks: Vec<AbortHandle>,
-    /// Last: the directory is free for another process from here.
+    /// Must be the last field: dropping it unlocks the directory.
     pub(crate) data: DataDir,
 }
 
-/// The queues that the threads wait at.
+/// The threads' input queues.
 #[derive(Debug)]
 pub(crate) struct Queues {
     pub(crate) log: Arc<LogQueue>,
@@ -89,10 +89,10 @@ pub(crate) struct Queues {
     pub(crate) checkpointer: Arc<Checkpointer>,
 }
 
-/// A node's threads, until they are ended in one way or the other.
+/// Owns a node's threads until it is shut down or halted.
 #[derive(Debug)]
 pub(crate) struct Runner {
-    /// The home group's.
+    /// The home group's replica.
     pub(crate) home: Arc<Replica>,
     pub(crate) transport: Transport,
     pub(crate) queues: Queues,
@@ -100,7 +100,7 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    /// Stops everything where it is, as a crash would.
+    /// Stops everything immediately, as a crash would.
     pub(crate) fn halt(&self) {
         let running = self.running.lock().take();
         let Some(running) = running else { return };
@@ -112,7 +112,8 @@ impl Runner {
         self.home.node.stopped.send_replace(true);
     }
 
-    /// Ends the node in order. Leadership first, so that the cluster goes on without a pause.
+    /// Shuts the node down gracefully. Leadership is transferred first, so the cluster stays
+    /// available.
     pub(crate) async fn shut_down(self: Arc<Self>, mode: ShutdownMode) {
         let limit = self.home.node.config.shutdown_timeout;
         self.home.node.leave_roster();
@@ -213,7 +214,7 @@ impl Runner {
     }
 }
 
-/// Gives the leadership of a group to another voter, if this node has it and one is reachable.
+/// Transfers a group's leadership, if this node leads and another voter is reachable.
 async fn transfer_leadership(handle: ReplicaHandle, limit: Duration) {
     let (group, snapshot) = (handle.replica.group, handle.replica.published.snapshot());
     // Raft still counts on a voter that stopped a moment ago, and would wait for it.

@@ -27,39 +27,39 @@ use crate::trace::Trace;
 use crate::transport::Identity;
 use crate::visitors::Connections;
 
-/// What is shared between a node's threads, its connections and its handles, whatever the group.
+/// The node-wide state, shared by all threads, connections and handles.
 pub(crate) struct Shared {
     pub(crate) config: Valid<Config>,
     pub(crate) identity: Identity,
     pub(crate) features: Features,
     pub(crate) inbox: Arc<Inbox>,
-    /// All groups that are here, until the node ends.
+    /// All local replicas, until the node stops.
     pub(crate) replicas: Replicas,
-    /// Which group has which slots.
+    /// The shard configuration.
     pub(crate) shards: Shards,
     /// The zones whose nodes hold read leases.
     pub(super) roster: Roster,
     /// Subscribers and blocked clients.
     pub(crate) push: Arc<Hub>,
-    /// Who may do what.
+    /// The users and their permissions.
     pub(crate) permissions: Permissions,
     pub(crate) other_grpc: OtherGrpc,
-    /// Where Redis clients connect, if they can.
+    /// The address of the RESP listener, if there is one.
     pub(crate) resp_address: OnceLock<SocketAddr>,
-    /// Who is connected.
+    /// The open client connections.
     pub(crate) connections: Connections,
     pub(crate) activity: Activity,
     pub(crate) reports: Reports,
-    /// What each client takes up, where there is a limit.
+    /// The per-client quotas, if any are configured.
     pub(crate) guests: Option<Guests>,
-    /// Whether no write is taken at the moment for want of space.
+    /// Whether writes are refused for lack of disk space.
     pub(crate) full_disk: FullDisk,
     /// See [`crate::api::monitor::Monitor::applied_bytes`].
     pub(crate) applied_bytes: AtomicU64,
     pub(crate) shutting_down: AtomicBool,
-    /// Everything stops where it is.
+    /// Everything must stop immediately.
     pub(crate) halted: AtomicBool,
-    /// The node ends because it can't read its data.
+    /// The node is stopping because its data is unreadable.
     pub(crate) damaged: AtomicBool,
     pub(crate) metrics: Metrics,
     pub(crate) disk: parking_lot::Mutex<DiskStatus>,
@@ -69,10 +69,10 @@ pub(crate) struct Shared {
     pub(crate) trace: Option<Trace>,
     pub(crate) started: Instant,
     pub(crate) failed: watch::Sender<Option<Arc<str>>>,
-    /// Asks the node's owner task for an orderly end; answered by closing the channel.
+    /// Requests a graceful shutdown from the node's owner task, which closes the channel when done.
     pub(crate) stop: watch::Sender<Option<ShutdownMode>>,
     pub(crate) stopped: watch::Sender<bool>,
-    /// Closes when all of this is gone, files included. Last, because fields end in order.
+    /// Closes once everything else, files included, is dropped. Last, because fields drop in order.
     pub(crate) alive: watch::Sender<()>,
 }
 
@@ -84,10 +84,10 @@ impl core::fmt::Debug for Shared {
     }
 }
 
-/// How a node ends in order.
+/// The kind of graceful shutdown.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum ShutdownMode {
-    /// The others go on: one of them takes the leadership over first.
+    /// The other nodes keep running, so leadership is transferred first.
     TransferLeadership,
     /// All nodes are stopping, so leadership is not transferred.
     Together,

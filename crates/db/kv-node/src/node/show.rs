@@ -8,14 +8,14 @@ use crate::node::log_writer::Job;
 use crate::trace::Record;
 
 impl Shell {
-    /// Keeps something for the trace, if there is one.
+    /// Queues a record for the trace, if there is one.
     pub(crate) fn note(&mut self, record: impl FnOnce() -> Option<Record>) {
         if self.replica.node.trace.is_some() {
             self.notes.extend(record());
         }
     }
 
-    /// Tells the log how much is committed, where people may look at that.
+    /// The job that shows a new commit index in a text log, if one is needed.
     pub(crate) fn commit_to_show(&mut self, commit: LogIndex) -> Option<Job> {
         if self.replica.node.config.log_format == LogFormat::Binary || commit == self.commit_shown {
             return None;

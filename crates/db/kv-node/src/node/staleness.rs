@@ -1,12 +1,12 @@
 //! Bounded-staleness reads, which any node serves locally: the bound on its lag, and how it is kept
 //! tight while such reads arrive.
 //!
-//! A node that asked the leader for a read index, and has applied it, holds every write that was
-//! acknowledged before it asked. So the moment of its newest answered question, by its own clock,
-//! bounds how far it lags behind, whatever the distance. That is a [`Proof`].
+//! A node that has requested a read index and applied it holds every write that was acknowledged
+//! before the request. So the send time of its newest answered request, on its own clock, bounds
+//! its staleness at any distance from the leader. That is a [`Proof`].
 //!
-//! Every linearizable read at a follower is such a question. While bounded reads are asked for, the
-//! node asks by itself, too: early enough that the next reads find a proof that will do.
+//! Every linearizable read at a follower makes such a request. While bounded reads arrive, the node
+//! also makes requests in the background, early enough that the next reads find a sufficient proof.
 
 pub(crate) mod reads;
 
@@ -36,29 +36,29 @@ pub enum Freshness {
 pub(crate) struct Proof(Instant);
 
 impl Proof {
-    /// How old the data is at most. Clocks may be slow, by more than any sane one is.
+    /// An upper bound on the data's age, with a generous margin for a slow clock.
     pub(crate) fn age(self, now: Instant) -> Duration {
         let passed = now.since(self.0);
         passed + passed / DRIFT_PART
     }
 
-    /// Whether an answer may be given; to be asked after the data was looked at.
+    /// Whether the data is within the bound. Call it after reading the data.
     pub(crate) fn allows(self, now: Instant, bound: Duration) -> bool {
         self.age(now) <= bound
     }
 }
 
-/// A thousandth: clocks that leases are measured with may be off by half of that.
+/// The drift margin: a thousandth, twice the drift that lease clocks are allowed.
 const DRIFT_PART: u32 = 1_000;
 
-/// Questions go on for so long after the last read that wanted them.
+/// Background requests continue for this long after the last bounded read.
 const DEMAND_SPAN: Duration = Duration::from_secs(10);
 
-/// Pauses between questions.
+/// The bounds on the pause between requests.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Between two attempts of a new node to find a leader that answers it.
+/// The pause between a new node's attempts to reach a leader.
 const SETTLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The limit on read index requests in flight, for a distant leader.
@@ -67,28 +67,27 @@ const QUESTIONS_MAX: usize = 32;
 /// How long a read without a proof waits for one, unless its bound is longer.
 const PROOF_WAIT: Duration = Duration::from_secs(1);
 
-/// How long after a question the next one is asked: a quarter of the bound, so that any node that is
-/// nearer to the leader than three quarters of it always has a proof.
+/// The interval between requests: a quarter of the bound, so that a node whose round trip to the
+/// leader is under three quarters of it always has a proof.
 fn pause_for(bound: Duration) -> Duration {
     (bound / 4).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
-/// What a node can prove, and what is wanted of it.
+/// A node's newest proof, and the demand for proofs.
 #[derive(Debug)]
 pub(crate) struct Staleness {
-    /// The moment of the newest proof in nanoseconds; zero: there is none.
+    /// The time of the newest proof in nanoseconds; zero if there is none.
     proven: AtomicU64,
-    /// Counts how often the clock was found to be wrong: older questions prove nothing then. Held
-    /// while `proven` is changed.
+    /// Counts clock disruptions, which invalidate earlier requests. Held while `proven` is changed.
     clock: Mutex<u64>,
-    /// When a bounded read last came, in nanoseconds.
+    /// The time of the last bounded read, in nanoseconds.
     wanted: AtomicU64,
-    /// The tightest bound of late, in nanoseconds.
+    /// The tightest recent bound, in nanoseconds.
     bound: AtomicU64,
     notifier: Notify,
 }
 
-/// A question to the leader that isn't answered yet.
+/// A read index request in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Question {
     asked: Instant,
@@ -108,14 +107,14 @@ impl Default for Staleness {
 }
 
 impl Staleness {
-    /// To be called before the leader is asked.
+    /// Call this before sending a request to the leader.
     pub(crate) fn ask(&self) -> Question {
         let clock = *self.clock.lock();
         let asked = clock::now();
         Question { asked, clock }
     }
 
-    /// The leader's answer is applied here.
+    /// Records that the leader's read index is applied here.
     pub(crate) fn answered(&self, question: Question) {
         let clock = self.clock.lock();
         if *clock == question.clock {
@@ -124,7 +123,7 @@ impl Staleness {
         }
     }
 
-    /// Nothing that was measured until now is worth anything.
+    /// Invalidates all proofs and requests after a clock disruption.
     pub(crate) fn forget(&self) {
         let mut clock = self.clock.lock();
         *clock += 1;
@@ -136,7 +135,7 @@ impl Staleness {
         (proven != 0).then(|| Proof(Instant::from_nanos(proven)))
     }
 
-    /// A read with this bound came.
+    /// Records a read with this bound.
     pub(crate) fn want(&self, bound: Duration) {
         let bound = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
         if bound < self.bound.load(Ordering::Relaxed) {

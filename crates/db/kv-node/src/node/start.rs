@@ -59,7 +59,7 @@ use crate::transport::{
 };
 use crate::visitors::Connections;
 
-/// Connections of gRPC clients that wait to be taken.
+/// The backlog of gRPC connections.
 const GRPC_BACKLOG: usize = 128;
 
 /// Rounds over all given members before joining is given up.
@@ -136,7 +136,7 @@ const fn identity_of(found: &disk::Identity) -> Identity {
     }
 }
 
-/// Opens log and engine on a thread that may wait for the disk.
+/// Opens the log and the engine on a blocking thread.
 async fn recover_here(
     config: &Valid<Config>,
     data: &Arc<DataDir>,
@@ -173,7 +173,7 @@ fn open_listener(config: &Config) -> Result<Option<Listener>, StartError> {
         .map_err(StartError::Listen)
 }
 
-/// Whose directory it is, if that is this node; an error if not.
+/// The directory's identity, or an error if it belongs to another node.
 fn check_identity(config: &Config, data: &DataDir) -> Result<Option<disk::Identity>, StartError> {
     let Some(found) = data.identity()? else {
         return Ok(None);
@@ -195,10 +195,10 @@ fn check_identity(config: &Config, data: &DataDir) -> Result<Option<disk::Identi
     })
 }
 
-/// Lets pass what this node may have promised before it was stopped.
+/// Waits until any lease promise made before the restart has expired.
 ///
-/// The core keeps still after a restart for as long as it promises now. If that was longer before, an
-/// old leader may still serve reads, so the node begins only when that time is over.
+/// After a restart the core withholds its vote for the current promise duration. If that was longer
+/// before, an old leader may still serve reads, so the node first waits out the old duration.
 async fn keep_promises(
     config: &Config,
     data: &DataDir,
@@ -229,7 +229,7 @@ async fn keep_promises(
     Ok(identity)
 }
 
-/// An embedded node can't reach others, so there must be none.
+/// Checks that an embedded node, which cannot reach peers, has none.
 fn check_alone(config: &Config, recovery: &Recovery) -> Result<(), StartError> {
     let restored = &recovery.home.restored;
     let last = restored.memberships.last();
@@ -309,7 +309,7 @@ async fn join(
     })
 }
 
-/// Everything that a node is put together from.
+/// The parts that a node is built from.
 struct Assembly {
     config: Valid<Config>,
     identity: Identity,
@@ -383,7 +383,7 @@ impl Assembly {
     }
 }
 
-/// Opens the trace, if one is wanted.
+/// Opens the trace, if one is configured.
 fn open_trace(config: &Config, data: &DataDir) -> Result<Option<Trace>, StartError> {
     let Some(file) = &config.trace_file else {
         return Ok(None);
@@ -397,7 +397,7 @@ fn open_trace(config: &Config, data: &DataDir) -> Result<Option<Trace>, StartErr
     })
 }
 
-/// What threads, connections and handles of all groups share.
+/// Builds the node-wide shared state.
 fn share(
     config: Valid<Config>,
     identity: Identity,
@@ -573,7 +573,7 @@ fn spawn_tasks(
     });
 }
 
-/// A node that joined asks for a vote as soon as it has caught up.
+/// Requests promotion for a node that joined, as soon as it has caught up.
 async fn promote_when_ready(
     handle: ReplicaHandle,
     runner: std::sync::Weak<Runner>,

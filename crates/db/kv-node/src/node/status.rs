@@ -10,23 +10,23 @@ use stdx::{LogIndex, NodeId, Term};
 
 use crate::visitors::Doors;
 
-/// The part a node plays.
+/// A node's Raft role.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether an election could be won.
+    /// Runs a pre-vote, to check whether it could win an election.
     PreCandidate,
     /// Stands for election.
     Candidate,
     /// Leads.
     Leader,
-    /// Gets the log, has no vote.
+    /// Receives the log but does not vote.
     Learner,
 }
 
 impl Role {
-    /// The word for it.
+    /// The role's name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -50,7 +50,7 @@ pub struct NodeStatus {
     pub role: Role,
     /// The current term.
     pub term: Term,
-    /// The leader it knows.
+    /// The known leader.
     pub leader: Option<NodeId>,
     /// The leader's gRPC address, if known.
     pub leader_address: Option<Arc<str>>,
@@ -68,9 +68,9 @@ pub struct NodeStatus {
     pub members: Vec<MemberStatus>,
     /// Disk usage.
     pub disk: DiskStatus,
-    /// The data.
+    /// The size of the data.
     pub data: DataStatus,
-    /// Watches of this node.
+    /// The number of watches on this node.
     pub watches: u64,
     /// Time since the node started.
     pub uptime: Duration,
@@ -90,7 +90,7 @@ pub struct NodeStatus {
     pub doors: Doors,
 }
 
-/// The word for a policy, as commands and metrics have it.
+/// The name of a policy in commands and metrics.
 #[must_use]
 pub const fn lease_policy_name(policy: LeasePolicy) -> &'static str {
     match policy {
@@ -108,7 +108,7 @@ pub struct MemberStatus {
     pub node_id: NodeId,
     /// Its gRPC address, if known.
     pub address: Option<Arc<str>>,
-    /// Whether it has a vote.
+    /// Whether it is a voter.
     pub voter: bool,
     /// The last index known to be on its disk; zero except at the leader.
     pub matched: LogIndex,
@@ -148,7 +148,7 @@ pub struct Saved {
     pub took_seconds: u64,
 }
 
-/// The data.
+/// The size of a node's data.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct DataStatus {
     /// Keys.
@@ -179,7 +179,7 @@ pub struct LineStatus {
     pub address: Option<SocketAddr>,
     /// Clients that are connected.
     pub active: u64,
-    /// Clients whose connection ended, for whatever reason.
+    /// Clients that have disconnected, for any reason.
     pub dropped: u64,
     /// Clients that were refused because there were too many.
     pub refused: u64,
@@ -187,6 +187,6 @@ pub struct LineStatus {
     pub requests: u64,
     /// Lines that were answered with an error.
     pub errors: u64,
-    /// Answers that were dropped because a client didn't read them.
+    /// Replies that were dropped because a client did not read them.
     pub answers_dropped: u64,
 }

@@ -14,13 +14,13 @@ pub(crate) struct Metrics {
     pub(crate) entry_bytes: Histogram,
     /// Completed `fdatasync` calls of the log.
     pub(crate) fsyncs: Counter,
-    /// How long each took.
+    /// The duration of each sync.
     pub(crate) fsync_seconds: Histogram,
-    /// Entries that each covered.
+    /// Entries per sync.
     pub(crate) fsync_entries: Histogram,
     /// Entries applied.
     pub(crate) applied: Counter,
-    /// How long it took to apply what was committed at once.
+    /// The time to apply one batch of committed entries.
     pub(crate) apply_seconds: Histogram,
     /// Elections this node started.
     pub(crate) elections: Counter,
@@ -36,7 +36,7 @@ pub(crate) struct Metrics {
     pub(crate) snapshots_installed: Counter,
     /// Checkpoints of the engine.
     pub(crate) checkpoints: Counter,
-    /// How long each took.
+    /// The duration of each checkpoint.
     pub(crate) checkpoint_seconds: Histogram,
 }
 

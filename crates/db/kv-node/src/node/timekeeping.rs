@@ -1,7 +1,7 @@
-//! The cluster's time at this node: its clocks, and what the other nodes tell of theirs.
+//! Cluster time at this node, from its own clocks and its peers' clock reports.
 //!
-//! `kv_core::time` says what that time is, `kv_core::timekeeper` how a node knows it. Here is what
-//! reads the clocks, and who names those that are wrong.
+//! `kv_core::time` defines cluster time, and `kv_core::timekeeper` how a node estimates it. This
+//! module reads the clocks, and identifies the nodes whose clocks are wrong.
 
 pub(crate) mod reports;
 
@@ -16,7 +16,7 @@ use stdx::{Instant, NodeId};
 
 use crate::clock;
 
-/// A node's knowledge of the time, for all of its threads.
+/// A node's estimate of cluster time, shared by all of its threads.
 #[derive(Debug)]
 pub(crate) struct Timekeeping {
     pub(crate) node: NodeId,
@@ -45,7 +45,7 @@ impl Timekeeping {
         }
     }
 
-    /// `None` if they could not be read at one moment: the time of day would seem to have leapt.
+    /// `None` if the clocks could not be read simultaneously: the wall clock would appear to jump.
     fn read(&self) -> Option<Reading> {
         let clock::Reading { now, wall, .. } = clock::reading()?;
         let date_ms = self.date_ms(wall);
@@ -57,17 +57,17 @@ impl Timekeeping {
         (wall_nanos / 1_000_000).saturating_add_signed(error_ms)
     }
 
-    /// The count of the cluster's time, as far as this node knows.
+    /// This node's estimate of cluster time.
     pub(crate) fn now_ms(&self) -> u64 {
         self.timekeeper.lock().now_ms(clock::now())
     }
 
-    /// When the count will be `count_ms`; now if it is already.
+    /// The instant at which cluster time reaches `count_ms`; `now` if it already has.
     pub(crate) fn when(&self, now: Instant, count_ms: u64) -> Instant {
         self.timekeeper.lock().when(now, count_ms)
     }
 
-    /// Entries up to this time were applied.
+    /// Records that entries up to this time were applied.
     pub(crate) fn applied(&self, time: ClusterTime) {
         self.timekeeper.lock().applied(clock::now(), time);
     }
@@ -76,7 +76,7 @@ impl Timekeeping {
         self.timekeeper.lock().is_in_step()
     }
 
-    /// This node leads; see [`Timekeeper::lead`].
+    /// Records that this node leads; see [`Timekeeper::lead`].
     pub(crate) fn lead(&self, voters: &BTreeSet<NodeId>, applied: ClusterTime) {
         // The clocks are not read atomically: a pause in between slightly lengthens the uncounted
         // interval.
@@ -85,14 +85,14 @@ impl Timekeeping {
         timekeeper.lead(clock::now(), date_ms, voters, applied);
     }
 
-    /// This node doesn't lead any more.
+    /// Records that this node no longer leads.
     pub(crate) fn follow(&self) {
         self.timekeeper.lock().follow();
     }
 
-    /// How far the calendar has to be ahead of the count, if it is wrong.
+    /// The corrected offset of the calendar from cluster time, if the current one is wrong.
     ///
-    /// Not while members of a version that knows no calendar are there: they could not go on.
+    /// `None` while any member runs a version without calendar support, which could not apply it.
     pub(crate) fn correction(&self, members: &Membership, applied: ClusterTime) -> Option<i64> {
         let Reading { now, date_ms } = self.read()?;
         let timekeeper = self.timekeeper.lock();
@@ -101,13 +101,13 @@ impl Timekeeping {
         all_know.then_some(ahead_ms)
     }
 
-    /// What to tell others; nothing if the clocks can't be read.
+    /// The clock report for peers; `None` if the clocks cannot be read.
     pub(crate) fn report(&self) -> Option<ClockReport> {
         let Reading { now, date_ms } = self.read()?;
         Some(self.timekeeper.lock().report(now, date_ms))
     }
 
-    /// Another node told what its clocks show, or spoke without telling it.
+    /// Records a peer's clock report, or that its message had none.
     pub(crate) fn heard(&self, from: NodeId, report: Option<ClockReport>) {
         let mut timekeeper = self.timekeeper.lock();
         match report {

@@ -21,7 +21,7 @@ use crate::node::waiters::{CHUNK_BYTES, Registration};
 /// The most watches of one replica.
 const WATCHES_MAX: usize = 10_000;
 
-/// After so long without a change, a watch reports its progress.
+/// A watch reports its progress after this long without a change.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
 /// The changes of the keys that start with a prefix.

@@ -1,22 +1,22 @@
-//! The Raft thread: the loop that everything else waits for.
+//! The Raft thread: the node's main loop.
 //!
 //! ```text
 //! loop {
 //!     take everything that has arrived, or poll the peers' links until the next timeout
 //!     step the cores: completions, messages, timeouts, reads, proposals
 //!     until nothing is left to do {
-//!         hand all writes to the log thread     one write, one fdatasync, in parallel to what follows
-//!         apply what is committed, answer who waits for it
+//!         pass all writes to the log thread     one write, one fdatasync, in parallel with the rest
+//!         apply committed entries, send their replies
 //!         publish the lease and the commit index
-//!         send all messages                     what must be durable first comes out only later
-//!         deal with fetches, snapshots, events
+//!         send all messages                     those that need durable state come out later
+//!         handle fetches, snapshots, events
 //!     }
 //!     publish role, lease and indexes for readers
 //! }
 //! ```
 //!
-//! The thread never waits for a disk, a socket or a lock that is held for long. It owns all groups
-//! of the node; another worker would own others.
+//! The thread never blocks on a disk, a socket or a long-held lock. It owns all groups of the node;
+//! another worker would own others.
 
 mod events;
 pub(super) mod thread;
@@ -59,7 +59,7 @@ use crate::transport::submission::Submission;
 use crate::transport::{FrameBuilder, Transport};
 use crate::{clock, snapshot};
 
-/// How old the published status may be while the worker is busy.
+/// The maximum age of the published status while the worker is busy.
 const STATUS_PERIOD: Duration = Duration::from_millis(20);
 
 /// The time for which a graceful shutdown waits for proposals in flight.
@@ -74,19 +74,19 @@ pub(crate) struct Worker {
     pub(crate) snapshots: Arc<snapshot::Queue>,
     pub(crate) checkpointer: Arc<Checkpointer>,
     pub(super) groups: Groups,
-    /// Groups that this node is about to leave: they get and do nothing.
+    /// Suspended groups that this node is about to leave: they get no input.
     pub(super) resting: Vec<Group>,
     pub(super) writes: Vec<Job>,
     pub(super) heartbeats: NodeHeartbeats,
-    /// The disk was full at the last turn.
+    /// The disk was full in the last iteration.
     was_full: bool,
-    /// With the leader of the home group.
+    /// Contact with the home group's leader.
     contact: Contact,
     frames: BTreeMap<NodeId, FrameBuilder>,
     status_due: Instant,
     /// Something may have changed since the status was published.
     outdated: bool,
-    /// Something happened that the status should show at once.
+    /// The status must be published immediately.
     noteworthy: bool,
     stopping: Option<Instant>,
     clocks: Clocks,
@@ -95,7 +95,7 @@ pub(crate) struct Worker {
     applied_bytes: u64,
 }
 
-/// What a worker is made of.
+/// The parts that a worker is built from.
 pub(crate) struct Parts {
     pub(crate) shared: Arc<Shared>,
     pub(crate) transport: Transport,
@@ -141,7 +141,7 @@ impl Worker {
         }
     }
 
-    /// Works until it is told to stop, or the node is halted.
+    /// Runs until a stop request, or until the node is halted.
     async fn run(mut self) -> Result<(), String> {
         let no_timer = |error| format!("the timer of the Raft thread has failed: {error}");
         let mut timer = Timer::new().map_err(no_timer)?;
@@ -175,8 +175,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Tells the cores when measured times are worth nothing, and what the true time is. Returns
-    /// the present.
+    /// Reports clock disruptions and the true time to the cores. Returns the current time.
     fn look_at_clocks(&mut self, slept_from: Instant, asked: Option<Duration>) -> Instant {
         let now = clock::now();
         let sleep = asked.map(|asked| (asked, now.since(slept_from)));
@@ -228,7 +227,7 @@ impl Worker {
         })
     }
 
-    /// How long nothing has to be done unless something arrives.
+    /// The time until the next timer.
     fn timeout(&self, now: Instant) -> Option<Duration> {
         let status = self.outdated.then_some(self.status_due);
         let heartbeat = self
@@ -240,13 +239,13 @@ impl Worker {
         Some(earliest.since(now))
     }
 
-    /// A group that is here, also while it rests.
+    /// A local group, even if it is suspended.
     fn group(&mut self, id: GroupId) -> Option<&mut Group> {
         let resting = self.resting.iter_mut().find(|group| group.id == id);
         resting.or_else(|| self.groups.wake(id))
     }
 
-    /// Everything that arrived goes into the cores.
+    /// Feeds all input to the cores.
     fn step(&mut self, now: Instant, drained: &mut Drained) {
         for control in drained.controls.drain(..) {
             self.control(now, control);
@@ -410,7 +409,7 @@ impl Worker {
         }
     }
 
-    /// Does what an operator asks for.
+    /// Handles an administrative request.
     fn administrate(&mut self, now: Instant, id: GroupId, admin: Admin) {
         let Some(group) = self.group(id) else { return };
         match admin {
@@ -419,7 +418,7 @@ impl Worker {
         }
     }
 
-    /// Every node is a member of the home group, so its members are whom this node talks to.
+    /// Connects to the members of the home group, which every node belongs to.
     fn connect(&self, group: &Group) {
         if group.id == HOME_GROUP {
             let members = group.raft.membership().members();
@@ -433,7 +432,7 @@ impl Worker {
         }
     }
 
-    /// Does what the cores want done until they want nothing.
+    /// Processes the cores' output until there is none.
     fn settle(&mut self, now: Instant) -> Result<(), String> {
         let mut groups = mem::take(&mut self.groups);
         let mut busy = true;
@@ -528,7 +527,7 @@ impl Worker {
         Ok(busy)
     }
 
-    /// Passes on what needs a disk.
+    /// Dispatches the work that needs a disk.
     fn storage(&self, group: &mut Group) -> bool {
         let mut busy = false;
         while let Some(fetch) = group.raft.poll_fetch() {
@@ -587,7 +586,8 @@ impl Worker {
         busy
     }
 
-    /// Shows lease, indexes and leadership to readers. Takes back before it gives.
+    /// Publishes lease, indexes and leadership to readers. Revokes the old lease before it sets a
+    /// new one.
     fn publish(&mut self, group: &mut Group) {
         let shown = group.publish();
         let published = &group.host.replica.published;
@@ -635,7 +635,7 @@ async fn wait(inbox: &Inbox, timer: &mut Timer, deadline: Option<Instant>) -> io
     Ok(())
 }
 
-/// The state of a group as others may see it.
+/// A group's state for its published status.
 pub(crate) fn status_of(group: &Group) -> Snapshot {
     let raft = &group.raft;
     let membership = Arc::clone(raft.membership());

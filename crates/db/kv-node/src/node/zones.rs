@@ -10,7 +10,7 @@ use crate::node::join::JOIN_PAUSE;
 use crate::transport::{self, Joined};
 
 impl ReplicaHandle {
-    /// Says in which zone a member is.
+    /// Sets a member's zone.
     pub(crate) async fn set_home(&self, id: NodeId, zone: Zone) -> Result<(), AdminError> {
         self.change_zone(ZoneChange::Home { id, zone }).await
     }
@@ -27,7 +27,7 @@ impl ReplicaHandle {
     }
 }
 
-/// Tells the cluster in which zone this node is, until it knows.
+/// Registers this node's zone with the cluster, retrying until it is recorded.
 pub(crate) async fn declare_home(handle: ReplicaHandle, zone: Zone) {
     let identity = handle.node().identity;
     let own = identity.node;

@@ -1,5 +1,5 @@
-//! The node-wide state of pushing: the broker, the mirror of all wait queues, the links to peers,
-//! and the setting that selects keyspace events.
+//! The node-wide push state: the broker, the mirror of all wait queues, the links to peers, and the
+//! setting that selects keyspace events.
 
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,7 @@ struct Blocked {
     queues: WaitQueues,
     /// Wakes each waiter of this node.
     local: BTreeMap<Ticket, Arc<Notify>>,
-    /// Those that the peers were told of.
+    /// The waiters that were announced to the peers.
     announced: BTreeSet<Ticket>,
     /// Dropping a sender closes the connection on which that peer announces its waiters.
     inbound: BTreeMap<NodeId, watch::Sender<()>>,
@@ -137,7 +137,7 @@ impl Hub {
         ticket
     }
 
-    /// Tells the peers of a waiter. The lock keeps its `Join` before its `Leave` on every link.
+    /// Announces a waiter to the peers. The lock keeps its `Join` before its `Leave` on every link.
     pub(super) fn announce(&self, ticket: Ticket) -> Vec<oneshot::Receiver<Response>> {
         let mut blocked = self.blocked.lock();
         blocked.announced.insert(ticket);

@@ -34,8 +34,8 @@ impl Waiting {
         self.hub.choose(self.ticket, available, !self.has_blocked)
     }
 
-    /// Tells all nodes that the client has blocked. Any client that arrives afterwards is behind
-    /// it. Returns true if a node was told, which may have seen a change without waking it.
+    /// Announces to all nodes that the client has blocked. Later clients queue behind it. Returns
+    /// true if a peer was notified, which may have seen a change without waking it.
     pub async fn block(&mut self) -> bool {
         self.has_blocked = true;
         let mut is_told = false;

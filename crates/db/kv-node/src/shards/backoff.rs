@@ -33,5 +33,5 @@ impl Backoff {
     }
 }
 
-/// How often a group's leader looks for what was left half done.
+/// The interval at which a group's leader checks for unfinished work.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);

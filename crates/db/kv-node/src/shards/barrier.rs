@@ -26,7 +26,7 @@ use crate::shards::backoff::Backoff;
 /// The longest time for which cross-shard transactions wait if the barrier's requester fails.
 const SETTLED_MAX: Duration = Duration::from_secs(15);
 
-/// For how long writes wait at most.
+/// The longest time for which writes are blocked.
 const WRITES_BLOCKED_MAX: Duration = Duration::from_secs(2);
 
 const fn millis(duration: Duration) -> u64 {
@@ -38,7 +38,8 @@ fn push(batch: &mut Batch, id: &[u8], step: PartStep<'_>) {
     batch.push(&Command::Part(Box::new(Part { id, step })));
 }
 
-/// Tells a group that it is one of several, unless it knows: one that doesn't takes all slots for its own.
+/// Adds a command that initializes a group as a shard, unless it is one already. An uninitialized
+/// group assumes that it owns all slots.
 pub(super) fn found(batch: &mut Batch, group: GroupId) {
     if group != HOME_GROUP {
         let (id, step) = (0, ShiftStep::Found);
@@ -93,7 +94,7 @@ impl ReplicaHandle {
         self.all_do(id, groups, PartStep::Resume).await
     }
 
-    /// Whether all groups did this step.
+    /// Runs a step in all groups, and returns whether it succeeded in all.
     async fn all_do(
         &self,
         id: &[u8],

@@ -1,4 +1,4 @@
-//! Changing who should have which slots.
+//! Reads and changes the shard configuration.
 
 use kv_core::{SystemChange, SystemRecords};
 use shard_core::{CONTROLLER, ChangeError, Configuration, Homes};
@@ -12,12 +12,12 @@ use crate::node::handle::ReplicaHandle;
 use crate::shards::error::ShardError;
 use crate::shards::state::{RECORD, read};
 
-/// Attempts of a change while others make theirs.
+/// The maximum number of attempts under contention.
 const ATTEMPTS: usize = 100;
 
 impl ReplicaHandle {
-    /// The records of group 0 as they certainly are, none if there is no such group; and the latest configuration with the members
-    /// of today.
+    /// Reads group 0's records linearizably (empty if there is no such group), and the latest
+    /// configuration, updated with the current members.
     async fn present(&self) -> Result<(SystemRecords, Known), ShardError> {
         self.home()?.read_barrier().await?;
         let system = match self.was_sharded() {
@@ -32,11 +32,11 @@ impl ReplicaHandle {
         Ok((system, present))
     }
 
-    /// The configuration with a number, or the latest.
+    /// The configuration with this number, or the latest.
     ///
     /// # Errors
     ///
-    /// When it can't be read, or isn't known any more.
+    /// When it cannot be read, or is no longer retained.
     pub(crate) async fn shards(&self, number: Option<u64>) -> Result<Configuration, ShardError> {
         let (system, latest) = self.present().await?;
         let latest = latest.configuration;
@@ -46,11 +46,11 @@ impl ReplicaHandle {
         Configuration::replaced(&system, number).ok_or(ShardError::Forgotten(number))
     }
 
-    /// Changes the configuration, whatever others do at the same time.
+    /// Changes the configuration, retrying after concurrent changes.
     ///
     /// # Errors
     ///
-    /// What `change` returns, and when it can't be written.
+    /// The error of `change`, or when the configuration cannot be written.
     pub(crate) async fn change_shards(
         &self,
         change: impl Fn(&Configuration) -> Result<Configuration, ChangeError>,
@@ -71,7 +71,7 @@ impl ReplicaHandle {
         Err(ShardError::Contended)
     }
 
-    /// Makes sure that no group needs a node that is about to go.
+    /// Takes a node that is about to be removed out of the configuration.
     pub(crate) async fn do_without(&self, node: NodeId) -> Result<(), ShardError> {
         if !self.was_sharded() {
             return Ok(());
@@ -84,7 +84,7 @@ impl ReplicaHandle {
         Ok(())
     }
 
-    /// In which zones nodes are, as far as this one knows.
+    /// The zone of each node, as far as this node knows.
     pub(crate) fn homes(&self) -> Homes {
         let Some(home) = self.of_group(HOME_GROUP) else {
             return Homes::new();
@@ -106,7 +106,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Writes a configuration over the one that it was made from; false if that is not the latest any more.
+    /// Replaces a configuration by compare-and-set. Returns false if it is no longer the latest.
     pub(super) async fn write_shards(
         &self,
         present: &Known,

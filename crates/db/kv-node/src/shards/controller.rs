@@ -1,15 +1,18 @@
-//! Group 0, which keeps the configurations: how it begins, and how its records are read.
+//! The controller, group 0, which stores the configurations: its bootstrap, and reads of its
+//! records.
 //!
-//! A cluster with one group has none. The first configuration change writes a *charter* into the
-//! home group, and every node that applies it joins group 0:
+//! A cluster with one group has no controller. The first configuration change writes a *charter*
+//! into the home group, and every node that applies it joins group 0:
 //!
 //! ```text
-//! shards/controller    kontiki-controller 1 | a line for each founder: its id, and the number of its directory
+//! shards/controller    kontiki-controller 1 | a line per founder: its id and its directory id
 //! ```
 //!
-//! A node that comes back with another directory has forgotten what it promised, so it is no founder, whatever its id.
+//! A node that returns with another directory has lost its Raft state, so it is not a founder,
+//! whatever its id.
 //!
-//! Group 0 begins with the configurations that earlier releases kept in the home group, or else with the first one.
+//! Group 0 starts with the configurations that earlier releases kept in the home group, or else
+//! with the initial one.
 
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
 use shard_core::{CONTROLLER, Configuration};
@@ -27,10 +30,10 @@ pub(super) const CHARTER: &[u8] = b"shards/controller";
 
 const FIRST_LINE: &str = "kontiki-controller 1";
 
-/// Stands for the directory of a founder that was never met: it has promised nothing.
+/// The directory id of a founder that was never contacted, and so has no Raft state to lose.
 const ANY_STORE: u64 = 0;
 
-/// The first voters of group 0, each with the number of its directory.
+/// The initial voters of group 0, each with its directory id.
 #[derive(Debug, Eq, PartialEq)]
 struct Charter(Vec<(NodeId, u64)>);
 
@@ -52,7 +55,8 @@ impl Charter {
         founders.collect::<Option<_>>().map(Self)
     }
 
-    /// Whom a node takes for the members when it has nothing of the group yet. Who is no founder is told.
+    /// The initial members for a node without state of the group. Empty for a non-founder, which
+    /// learns them from the leader.
     fn first_members(&self, node: NodeId, store: u64) -> Vec<NodeId> {
         let is_founder = self.0.contains(&(node, store)) || self.0.contains(&(node, ANY_STORE));
         let founders = self.0.iter().filter(|_| is_founder);
@@ -60,7 +64,7 @@ impl Charter {
     }
 }
 
-/// Has this node take part in group 0, however long it takes.
+/// Joins group 0, retrying indefinitely.
 pub(super) async fn take_part(home: &ReplicaHandle) -> ReplicaHandle {
     loop {
         match begin(home).await {
@@ -89,7 +93,7 @@ async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
     controller.ok_or_else(|| ReadError::ShuttingDown.to_string())
 }
 
-/// Removes from the home group what group 0 has taken over.
+/// Removes the records that have moved to group 0 from the home group.
 pub(super) async fn tidy(home: &ReplicaHandle) -> Result<(), ShardError> {
     let system = home.view().system().clone();
     let writes: Vec<_> = inherited(&system).map(|(name, _)| (name, None)).collect();
@@ -101,14 +105,14 @@ pub(super) async fn tidy(home: &ReplicaHandle) -> Result<(), ShardError> {
     Ok(())
 }
 
-/// What an earlier release has written of the groups into the home group.
+/// The sharding records that an earlier release wrote into the home group.
 fn inherited(home: &SystemRecords) -> impl Iterator<Item = (&[u8], &[u8])> {
     let records = home.list(RECORD).filter(|(name, _)| **name != CHARTER);
     records.map(|(name, record)| (&name[..], &record.value[..]))
 }
 
 impl ReplicaHandle {
-    /// Writes the charter, unless there is one. This node has applied it afterwards.
+    /// Writes the charter, unless there is one. It is applied at this node on return.
     pub(super) async fn found_controller(&self) -> Result<(), ShardError> {
         let home = self.home()?;
         home.read_barrier().await?;
@@ -128,8 +132,8 @@ impl ReplicaHandle {
         Ok(home.read_barrier().await?)
     }
 
-    /// The records of group 0 as they certainly are; the latest configuration is among them. The cluster has such a group, or
-    /// is about to.
+    /// Reads group 0's records, including the latest configuration, linearizably. The group must
+    /// exist or be starting.
     pub(super) async fn certain_records(&self) -> Result<SystemRecords, ShardError> {
         let controller = self.wait_for_controller().await?;
         controller.read_barrier().await?;
@@ -140,7 +144,7 @@ impl ReplicaHandle {
         Ok(controller.view().system().clone())
     }
 
-    /// The same as far as this node has heard; none if there is no such group here.
+    /// Group 0's locally applied records; empty if this node has no replica of it.
     pub(super) fn heard_records(&self) -> SystemRecords {
         let controller = self.node().replicas.get(CONTROLLER);
         controller.map_or_else(SystemRecords::default, |it| {
@@ -148,7 +152,7 @@ impl ReplicaHandle {
         })
     }
 
-    /// This node's replica of group 0, which may be about to begin.
+    /// Waits for this node's replica of group 0, which may be starting.
     pub(super) async fn wait_for_controller(&self) -> Result<Self, ReadError> {
         let mut news = self.node().shards.watch();
         let begun = async {
@@ -163,7 +167,7 @@ impl ReplicaHandle {
         begun.unwrap_or(Err(ReadError::NoLeader { leader: None }))
     }
 
-    /// Gives group 0 what it begins with, unless another node was faster.
+    /// Writes group 0's initial records, unless another node has done so.
     async fn write_first_records(&self) -> Result<(), ShardError> {
         let system = self.home()?.view().system().clone();
         let mut first = bytes::BytesMut::new();
@@ -180,7 +184,7 @@ impl ReplicaHandle {
         Ok(())
     }
 
-    /// Changes records of a group's system; false if they aren't as expected.
+    /// Changes a group's system records by compare-and-set. Returns false on a mismatch.
     pub(super) async fn change_records(
         &self,
         group: GroupId,
@@ -196,7 +200,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// The nodes of group 0 that have a vote, as far as this one knows; none while the cluster has no such group.
+    /// The voters of group 0, as far as this node knows; empty while the cluster has no such group.
     pub(crate) fn controller_nodes(&self) -> Vec<NodeId> {
         let controller = self.node().replicas.get(CONTROLLER);
         let members = controller.map(|it| it.published.snapshot().membership);

@@ -1,4 +1,4 @@
-//! Group 0 goes along with the home group: it has the same members, and as a rule the same leader.
+//! Keeps group 0 in sync with the home group: the same members, and usually the same leader.
 //!
 //! A member joins the home group first and leaves group 0 first, because nodes do not talk to one
 //! that the home group has removed. Only a node that leads both groups changes them, one change at
@@ -20,10 +20,11 @@ use crate::shards::controller::{take_part, tidy};
 use crate::shards::leaders::Succession;
 use crate::shards::rules::adopt_rules;
 
-/// For so long the home group must have had its leader. A node that ends hands over its groups one by one.
+/// How long the home group's leader must have been stable. A node that shuts down transfers its
+/// groups one by one.
 const SETTLED: Duration = Duration::from_millis(200);
 
-/// Between two looks while something is waited for.
+/// The polling interval while waiting.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// What is left to do after a step.
@@ -33,7 +34,7 @@ enum Next {
     Nothing,
 }
 
-/// Takes part in group 0, and looks after it whenever this node leads it.
+/// Joins group 0, and keeps it in sync whenever this node leads it.
 pub(super) async fn sync_controller(home: ReplicaHandle) {
     let controller = take_part(&home).await;
     let mut role = controller.replica.published.watch_leadership();
@@ -98,8 +99,8 @@ async fn step(
     Ok(Next::Nothing)
 }
 
-/// The next change that a group needs to have the members of the cluster. A vote comes last: it may have to wait for a node that
-/// is down.
+/// The next change that brings a group's members closer to the cluster's. Promotions come last,
+/// because they may have to wait for a node that is down.
 fn towards(cluster: &Membership, group: &Membership) -> Option<MembershipChange> {
     let first_of = |these: &Membership, without: &Membership| {
         let mut nodes = these.members().into_iter();
@@ -125,7 +126,7 @@ fn vote_for(node: NodeId, group: &Membership) -> Option<MembershipChange> {
 }
 
 impl ReplicaHandle {
-    /// Takes a node out of the home group, and before that out of group 0 if there is one.
+    /// Removes a node from group 0, if there is one, and then from the home group.
     pub(crate) async fn dismiss(&self, node: NodeId) -> Result<(), AdminError> {
         if !self.was_sharded() {
             return self.change(MembershipChange::Remove(node)).await;

@@ -13,7 +13,7 @@ pub enum ShardError {
     /// The change is invalid.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// A group can only be on nodes that belong to the cluster.
+    /// The node is not a member of the cluster, so it cannot host a group.
     #[error("node {} is no member of the cluster", .0.get())]
     Stranger(NodeId),
     /// The latest configuration can't be read.
@@ -25,7 +25,7 @@ pub enum ShardError {
     /// The members of a group can't be changed at the moment.
     #[error(transparent)]
     Members(#[from] AdminError),
-    /// Others were always faster.
+    /// Concurrent changes won every attempt.
     #[error("others change the groups again and again: try again later")]
     Contended,
     /// The configuration is no longer retained. Only the last thousand are, and fewer of large

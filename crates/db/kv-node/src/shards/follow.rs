@@ -1,7 +1,9 @@
-//! The changes of all groups: each group's in the order of its log, and each key's in the order in which they happened.
+//! Watches across groups. Each group's changes arrive in log order, and each key's in the order in
+//! which they happened.
 //!
-//! Every group is followed by itself, at this node if it has a replica, else at another one. Where slots came to a group,
-//! what follows waits until the other one has told everything up to where they left it: both logs say where that is.
+//! Every group is watched separately: locally if this node has a replica, otherwise at a peer. When
+//! slots migrate to a group, its later changes are held back until the source group's changes up to
+//! the migration are delivered. Both logs mark that position.
 
 pub(crate) mod remote;
 
@@ -21,10 +23,10 @@ use crate::node::watches::{Watch, WatchError};
 use crate::shards::backoff::Backoff;
 use remote::Question;
 
-/// What is read of a history at once.
+/// Bytes that are read from a history at once.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Shifts that are remembered.
+/// The maximum number of migrations that are remembered.
 const LEFT_MAX: usize = 1_000;
 
 /// Why a stream of changes could not start or has ended.
@@ -50,7 +52,7 @@ pub enum FollowError {
     /// A group whose changes are still needed no longer exists.
     #[error("there is no group {} any more: list the keys, and watch from there", .0.get())]
     Ended(GroupId),
-    /// It can't be reached.
+    /// A group is unreachable.
     #[error("group {} can't be followed: {reason}", group.get())]
     Away {
         /// The group.
@@ -63,10 +65,10 @@ pub enum FollowError {
 /// The start revision of each group.
 pub type Places = BTreeMap<GroupId, LogIndex>;
 
-/// What one group told, or why it tells no more.
+/// A batch of one group's changes, or the error that ended its stream.
 pub(crate) type Told = (GroupId, Result<Piece, FollowError>);
 
-/// The changes of all groups.
+/// A stream of the changes of all groups.
 #[derive(Debug)]
 pub struct Following {
     handle: ReplicaHandle,
@@ -76,30 +78,32 @@ pub struct Following {
     teller: mpsc::Sender<Told>,
     tellers: JoinSet<()>,
     news: watch::Receiver<()>,
-    /// Shifts whose slots have left, as far as that was told, or happened before.
+    /// Migrations whose departure from the source was delivered, or precedes the watch.
     left: BTreeSet<u64>,
-    /// A group that may have had something to tell, and has ended.
+    /// A group that has ended, possibly with undelivered changes.
     ended: Option<GroupId>,
 }
 
-/// One of them.
+/// The state of one watched group.
 #[derive(Debug)]
 struct Followed {
-    /// Asks for the next batch.
+    /// Requests the next batch.
     go_on: mpsc::Sender<()>,
-    /// The first revision that wasn't passed on.
+    /// The first revision that has not been delivered.
     next: LogIndex,
-    /// What was told and not passed on yet, and how far that is.
+    /// Revisions that were received but not yet delivered, and the revision through which they
+    /// reach.
     held: VecDeque<Revision>,
     held_through: Option<LogIndex>,
-    /// The shift that it waits for.
+    /// The migration that it waits for.
     waits_for: Option<u64>,
-    /// The one that another group is certain to tell.
+    /// A migration that another group is certain to report.
     is_to_come: Option<u64>,
 }
 
 impl Followed {
-    /// What may be passed on: everything up to slots that came and didn't leave yet.
+    /// The deliverable revisions: all before the arrival of slots whose departure is not yet
+    /// delivered.
     fn pass_on(&mut self, left: &mut BTreeSet<u64>) -> Option<Piece> {
         let through = self.held_through?;
         self.waits_for = None;
@@ -145,7 +149,8 @@ impl Followed {
 }
 
 impl Following {
-    /// Follows all groups from these places on, from the beginning where a group has none; or from now on.
+    /// Watches all groups from these revisions (from its start for a group without one), or from
+    /// now.
     pub(crate) async fn begin(
         handle: ReplicaHandle,
         prefix: Bytes,
@@ -275,7 +280,7 @@ impl Following {
         }
     }
 
-    /// Goes on where a group's teller left off, which has ended.
+    /// Resumes a group's stream where it ended.
     async fn follow_elsewhere(&mut self, group: GroupId) -> Result<(), FollowError> {
         let known = self.handle.known_shards()?;
         if !alive(&known.configuration).contains(&group) {
@@ -285,7 +290,7 @@ impl Following {
         self.add(group, from).await
     }
 
-    /// Groups that have just begun are followed from their beginning.
+    /// Watches new groups from their start.
     async fn add_new(&mut self) -> Result<(), FollowError> {
         let Some(known) = self.handle.node().shards.known() else {
             return Ok(());
@@ -341,7 +346,7 @@ fn alive(configuration: &Configuration) -> BTreeSet<GroupId> {
     alive.map(|(id, _)| *id).collect()
 }
 
-/// Begins to watch a group at this node, from a revision on or from now on.
+/// Starts watching a local replica, from a revision or from now.
 pub(crate) async fn begin_here(
     handle: ReplicaHandle,
     prefix: Bytes,
@@ -361,7 +366,7 @@ pub(crate) async fn begin_here(
     Ok(Watch::new(handle, prefix, from)?)
 }
 
-/// Tells what a watch does, a batch whenever it is asked for.
+/// Forwards a watch's changes, one batch per request.
 async fn tell(
     group: GroupId,
     mut watch: Watch,
@@ -377,7 +382,7 @@ async fn tell(
     }
 }
 
-/// Whether slots left this group in a shift, from a revision on.
+/// Whether slots left this group in a migration, at or after a revision.
 pub(crate) async fn leaves_here(
     handle: &ReplicaHandle,
     mut from: LogIndex,

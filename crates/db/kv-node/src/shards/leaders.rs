@@ -1,7 +1,7 @@
-//! Leaders are spread over the nodes: each group has one that leads it when all are well.
+//! Leader balancing: each group has a preferred leader, which leads it while all nodes are healthy.
 //!
-//! A node without a replica of a group hears nothing of its elections. For such nodes the leader writes its term and its id into a
-//! record of group 0, as text: `7 2`.
+//! A node without a replica of a group does not see its elections. For such nodes the leader writes
+//! its term and its id into a record of group 0, as text: `7 2`.
 
 use core::time::Duration;
 
@@ -14,17 +14,19 @@ use super::ShardError;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 
-/// For so long a leader must have seen that node well. It may just have handed over because it ends, or just have started.
+/// How long the preferred leader must have been healthy. It may have just transferred leadership to
+/// shut down, or just started.
 const WELL_MIN: Duration = Duration::from_secs(3);
 
-/// Entries that a node may lack, and how much longer than others it may have been silent, and still take over.
+/// The limits on a successor's lag in entries, and on how much longer than others it has been
+/// silent.
 const LAG_MAX: u64 = 1_000;
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-/// What the names of those records begin with; the group's number follows.
+/// The name prefix of those records; the group's number follows.
 const PREFIX: &[u8] = b"shards/leader/";
 
-/// The node that should lead instead, since when a leader has known that, and where its log ended then.
+/// The intended successor, when the leader first saw it as such, and the log's last index then.
 #[derive(Debug, Default)]
 pub(super) struct Succession(Option<(NodeId, Instant, LogIndex)>);
 
@@ -34,7 +36,8 @@ impl Succession {
         self.pass_on(handle, successor(handle), WELL_MIN).await
     }
 
-    /// Hands over to a node that has been the next one for so long; whether there is one.
+    /// Transfers leadership to a node that has been the successor for long enough. Returns whether
+    /// a successor exists.
     pub(super) async fn pass_on(
         &mut self,
         handle: &ReplicaHandle,
@@ -64,7 +67,7 @@ impl Succession {
     }
 }
 
-/// The node that should lead, if it is another one and well.
+/// The preferred leader, if it is another node and healthy.
 fn successor(handle: &ReplicaHandle) -> Option<NodeId> {
     let group = handle.replica.group;
     let known = handle.node().shards.known();
@@ -100,7 +103,8 @@ fn read(record: &SystemRecord) -> Option<(Term, NodeId)> {
     ))
 }
 
-/// Writes down that this node leads its group, if some nodes can't know; whether that has to be looked at again.
+/// Records in group 0 that this node leads its group, if some nodes have no replica. Returns
+/// whether to check again.
 pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     let (group, own) = (handle.replica.group, handle.node().identity.node);
     let known = handle.node().shards.known().filter(|_| group != HOME_GROUP);
@@ -133,7 +137,7 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
 }
 
 impl ReplicaHandle {
-    /// Who leads a group, as far as this node knows.
+    /// A group's leader, as far as this node knows.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         if let Some(replica) = self.node().replicas.get(group) {
             return replica.published.leadership().leader;

@@ -1,8 +1,8 @@
-//! Slots and groups that follow the load.
+//! Load-based rebalancing of slots, and automatic sizing of the cluster's groups.
 //!
-//! Nodes write down now and then what their clients asked for, in a record of group 0 each. The leader of the home group adds
-//! that up. It moves slots when it is worth it ([`Configuration::relieve`]), and has groups come and go where that is wanted
-//! ([`Configuration::resize`]).
+//! Each node periodically writes its request counts to a record of group 0, and the home group's
+//! leader sums them. It migrates slots when that is worthwhile ([`Configuration::relieve`]), and
+//! adds or removes groups if that is enabled ([`Configuration::resize`]).
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::shards::state::RECORD;
 /// Reported loads are evaluated after this many report periods: a shorter load is not worth a move.
 const PERIODS: u32 = 3;
 
-/// Counts, tells, and changes what follows the load, for as long as the node runs.
+/// Counts and reports load, and rebalances by it, for as long as the node runs.
 pub(super) async fn spread_by_load(handle: ReplicaHandle) {
     let mut requests = vec![0; usize::from(SLOT_COUNT)];
     let mut watch = Watch::default();
@@ -53,7 +53,7 @@ fn record_of(node: &str) -> Vec<u8> {
     [RECORD, b"/load/", node.as_bytes()].concat()
 }
 
-/// Writes down what clients ask this node for, and how much is in the groups that it leads.
+/// Reports this node's request counts, and the sizes of the groups that it leads.
 async fn tell(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError> {
     let led = handle.led_groups().into_iter();
     let led = led.filter_map(|group| handle.node().replicas.get(group));
@@ -73,16 +73,16 @@ async fn tell(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError
     Ok(())
 }
 
-/// What the leader of the home group remembers from look to look.
+/// The state that the home group's leader keeps between checks.
 #[derive(Debug, Default)]
 struct Watch {
-    /// What each node told last, by its version: who tells nothing new is gone.
+    /// The version of each node's last report. A node without a newer one counts as gone.
     heard: BTreeMap<Vec<u8>, u64>,
     trend: Trend,
 }
 
 impl Watch {
-    /// Has a group come or go, else moves slots from groups that carry much more than others.
+    /// Adds or removes a group, or else migrates slots away from overloaded groups.
     async fn look(&mut self, handle: &ReplicaHandle) -> Result<(), ShardError> {
         let loads = self.add_up(handle);
         let present = handle.shards(None).await?;

@@ -1,9 +1,10 @@
 //! Moves a group's replicas to the nodes that the configuration names, while the group serves.
 //!
-//! Its leader takes in who is new, without a vote; gives it one when it has caught up; and only then lets others go. If it
-//! has to go itself, it hands over first, and the next leader does the rest.
+//! The leader adds new nodes as learners, promotes them once they have caught up, and only then
+//! removes old ones. If it must leave itself, it first transfers leadership, and the next leader
+//! does the rest.
 //!
-//! The leader of the home group sees nodes come, and has the configuration give them their part.
+//! The home group's leader detects new nodes, and assigns them their share in the configuration.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::migration::configure;
 
-/// Does the next step; whether there may be more.
+/// Runs the next step. Returns whether there may be more.
 pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     let group = handle.replica.group;
     if group == HOME_GROUP {
@@ -94,7 +95,7 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
     Ok(true)
 }
 
-/// The nodes that could take a group in now, as the leader of the home group sees them.
+/// The nodes that could host a new replica now, as the home group's leader sees them.
 pub(super) fn ready(home: &ReplicaHandle) -> BTreeSet<NodeId> {
     let progress = home.replica.published.snapshot().progress;
     let (now, silence) = (clock::now(), home.node().config.raft.election_timeout_max);

@@ -19,13 +19,14 @@ use crate::shards::backoff::Backoff;
 use crate::shards::migration_source::MigrationSource;
 use crate::shards::throttle::Throttle;
 
-/// Bytes of records that changed meanwhile, in one entry of the other group.
+/// The size limit of one entry of records that changed during the copy.
 const CHANGES_BYTES_MAX: usize = 128 << 10;
 
-/// The pause before slots are frozen of which some keys are held, or opened that are still being dropped.
+/// The pause before retrying to freeze slots that have locked keys, or to open slots that are still
+/// being dropped.
 const HELD_PAUSE: Duration = Duration::from_millis(4);
 
-/// What became of a batch, and how long that took.
+/// A batch's outcome and latency.
 type Sent = (Result<Vec<Reply>, ExecuteError>, Duration);
 
 /// One migration out of a group that this node leads.
@@ -201,7 +202,7 @@ impl Hands for Migration<'_> {
     }
 }
 
-/// Makes the next configuration of the one that counts, unless `change` makes none.
+/// Derives the next configuration from the current one, unless `change` returns `None`.
 pub(super) async fn configure(
     handle: &ReplicaHandle,
     change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
@@ -215,7 +216,7 @@ pub(super) async fn configure(
     }
 }
 
-/// Has a group run commands that may be repeated, until it answers.
+/// Runs idempotent commands in a group, retrying until it answers.
 pub(super) async fn ask_with_retries(
     handle: &ReplicaHandle,
     group: GroupId,
@@ -239,7 +240,7 @@ pub(super) fn batch_of(id: u64, step: ShiftStep<'_>) -> Batch {
     batch
 }
 
-/// Whether the other group took a batch, and how long that took.
+/// Whether the target group accepted a batch, and the latency.
 fn heard(sent: Result<Sent, JoinError>) -> Result<(bool, Duration), ExecuteError> {
     let (replies, took) = sent.unwrap_or((Err(ExecuteError::Unknown), Duration::ZERO));
     Ok((replies? == [Reply::Ok], took))

@@ -19,13 +19,13 @@ use crate::shards::progress::telling;
 use crate::shards::throttle::{Throttle, migration_bytes};
 use crate::shards::{Known, ShardError};
 
-/// So few slots may always go together.
+/// The lower bound on the number of slots that one migration may take.
 const SLOTS_LEAST: u64 = 64;
 
 /// A node as the leader of a group.
 pub(super) struct MigrationSource<'h>(pub(super) &'h ReplicaHandle);
 
-/// The configuration that counts, while no other leader at this node changes it.
+/// The current configuration, with the lock that keeps this node's other leaders from changing it.
 pub(super) struct Turn<'h> {
     known: Arc<Known>,
     _alone: MutexGuard<'h, ()>,

@@ -18,10 +18,10 @@ use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::{Backoff, PERIOD};
 use crate::shards::cleanup;
 
-/// Parts that the leader of one group ends at the same time.
+/// The most abandoned parts that one group's leader resolves concurrently.
 const ENDING_MAX: usize = 1_024;
 
-/// A node that runs a command in several groups.
+/// A node as the coordinator of a cross-shard command.
 pub(crate) struct Across<'h>(pub(crate) &'h ReplicaHandle);
 
 impl Coordinator for Across<'_> {
@@ -96,7 +96,7 @@ impl ReplicaHandle {
     }
 }
 
-/// Lets go of keys that have been held for long, while this node leads their group.
+/// Resolves transactions that have held their locks for long, while this node leads their group.
 ///
 /// The slot that holds a transaction's decision may be in a group that is down, or frozen until
 /// this very leader has migrated it. So no transaction waits for another, and migrations wait for
@@ -139,7 +139,7 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
     }
 }
 
-/// One attempt; the part's name.
+/// Makes one attempt to resolve a part, and returns its name.
 async fn end(handle: ReplicaHandle, part: HeldPart) -> Box<[u8]> {
     let group = handle.replica.group;
     if let Err(error) = end_part(&Across(&handle), group, &part).await {

@@ -22,7 +22,7 @@ use crate::shards::state::RECORD;
 /// The interval of progress reports.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// What the names of these records begin with; the group's number follows.
+/// The name prefix of these records; the group's number follows.
 const PREFIX: &[u8] = b"shards/moved/";
 
 /// Slots that leave a group, or have left it since a configuration was made.
@@ -38,7 +38,7 @@ fn record_of(group: GroupId) -> Vec<u8> {
     [PREFIX, group.get().to_string().as_bytes()].concat()
 }
 
-/// What was written of a group, if it is about the configuration with this number.
+/// A group's recorded progress, if it is for the configuration with this number.
 fn told(system: &SystemRecords, group: GroupId, number: u64) -> Option<Progress> {
     let record = system.get(&record_of(group))?;
     let progress = Progress::decode(&record.value).ok();
@@ -46,7 +46,7 @@ fn told(system: &SystemRecords, group: GroupId, number: u64) -> Option<Progress>
 }
 
 impl ReplicaHandle {
-    /// Notes that another group has got so many bytes of this one's slots.
+    /// Records that `bytes` were copied to the target group.
     pub(super) fn copied(&self, bytes: u64) {
         let mut journeys = self.node().shards.journeys.lock();
         let journey = journeys.entry(self.replica.group).or_default();
@@ -62,7 +62,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Today, in milliseconds since 1970, as the cluster has it.
+    /// The cluster's wall-clock time, in milliseconds since 1970.
     fn date_ms(&self) -> u64 {
         // Not that of the last entry, which may be long ago.
         let now_ms = self.now_ms();

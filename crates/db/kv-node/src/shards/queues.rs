@@ -1,4 +1,4 @@
-//! What waits to be batched: cross-shard `MSET`s, and the deletion of decision records.
+//! The batching queues: cross-shard `MSET`s, and deletions of decision records.
 
 use std::collections::BTreeSet;
 

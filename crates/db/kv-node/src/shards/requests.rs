@@ -4,17 +4,17 @@ use core::sync::atomic::{AtomicU32, Ordering};
 
 use kv_core::{Command, SLOT_COUNT, hash_slot};
 
-/// One of so many commands is counted.
+/// One in this many commands is sampled.
 const COUNTED: u32 = 8;
 
-/// The golden ratio's part of all numbers. Steps of this length never fall into step with clients that repeat themselves.
+/// The golden ratio fraction of 2^32. This step avoids aliasing with periodic request patterns.
 const STEP: u32 = 0x9e37_79b9;
 
-/// Requests to each slot, as far as they were counted.
+/// Sampled request counts per slot.
 #[derive(Debug)]
 pub(crate) struct Requests {
     slots: Box<[AtomicU32]>,
-    /// A command is counted if this is in the first of so many parts of all numbers.
+    /// A command is sampled if this is in the first `1 / COUNTED` of its range.
     turn: AtomicU32,
 }
 
@@ -28,7 +28,7 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// Counts a command, if it is its turn.
+    /// Counts a command, if it is sampled.
     #[inline]
     pub(super) fn seen(&self, command: &Command<'_>) {
         if self.is_sampled() {
@@ -53,12 +53,12 @@ impl Requests {
         self.slots[usize::from(slot)].fetch_add(COUNTED, Ordering::Relaxed);
     }
 
-    /// Changes with every command.
+    /// A value that changes with every command.
     pub(super) fn turn(&self) -> u32 {
         self.turn.load(Ordering::Relaxed)
     }
 
-    /// What was counted since the last time.
+    /// Takes the counts since the last call.
     pub(super) fn take(&self) -> Vec<u64> {
         let slots = self.slots.iter();
         slots

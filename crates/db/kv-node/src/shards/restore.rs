@@ -1,4 +1,4 @@
-//! A backup into a cluster of several groups: all of it in all of them, or nothing.
+//! Restores a backup into a sharded cluster, atomically across all groups.
 //!
 //! Each group receives the records of its slots and hides them. When all are complete they are
 //! sealed, and reads wait. A system record then decides the outcome once, and every group applies
@@ -25,10 +25,10 @@ use crate::shards::backoff::Backoff;
 use crate::shards::barrier::found;
 use crate::shards::state::with_data;
 
-/// What the record says when nothing is restored.
+/// The decision record's value for an aborted restore.
 const GIVEN_UP: &[u8] = b"0";
 
-/// A group that is sealed for so long asks what becomes of that.
+/// A group that has been sealed for this long looks up the decision.
 const SEALED_MAX: Duration = Duration::from_secs(2);
 
 impl ReplicaHandle {
@@ -53,7 +53,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Has all groups begin, one after the other: as soon as one has keys, none does.
+    /// Begins the restore in each group in turn. If any group has keys, none begins.
     async fn begin_restore(&self, id: u64, state: &[u8]) -> Result<Reply, ExecuteError> {
         let keys = Box::pin(self.execute_widely(&Command::Count)).await?;
         if matches!(keys, Reply::Integer(count) if count > 0) {
@@ -124,7 +124,8 @@ impl ReplicaHandle {
         replies.pop().ok_or(ExecuteError::Unknown)
     }
 
-    /// Sends each record to the group that has its slot. The others hear that it goes on.
+    /// Sends each record to the group that owns its slot. The other groups get an empty batch as a
+    /// keepalive.
     async fn bring_records(&self, id: u64, records: &[u8]) -> Result<Reply, ExecuteError> {
         self.hear_of_shards().await?;
         let mut backoff = Backoff::new(self.node().config.leader_wait);
@@ -199,7 +200,7 @@ impl ReplicaHandle {
         })
     }
 
-    /// Says what becomes of a restore, unless that was said before. Returns whether it is restored.
+    /// Records a restore's outcome, unless it is already decided. Returns whether it commits.
     async fn decide_restore(&self, id: u64, wanted: &[u8]) -> Result<bool, ExecuteError> {
         let name = decision_record(id);
         let mut batch = Batch::new();
@@ -236,7 +237,7 @@ impl ReplicaHandle {
         Ok(decided)
     }
 
-    /// Has a group do what was decided.
+    /// Applies the decision in a group.
     async fn conclude_restore(
         &self,
         group: GroupId,
@@ -276,7 +277,7 @@ impl ReplicaHandle {
     }
 }
 
-/// A restore that a group is sealed for, and since when its leader knows.
+/// The restore that a group is sealed for, and when its leader first saw that.
 #[derive(Debug, Default)]
 pub(super) struct Sealed(Option<(u64, Instant)>);
 

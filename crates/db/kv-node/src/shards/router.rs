@@ -29,7 +29,7 @@ impl Router for Across<'_> {
         self.0.node().shards.requests.seen(command);
     }
 
-    /// The result counts only if no slot changed its group meanwhile.
+    /// The result is valid only if no slot migrated meanwhile.
     async fn scatter(&self, command: &Command<'_>) -> Result<Reply, ExecuteError> {
         let before = self.0.certain_shards().await?;
         let is_read = command.is_read();
@@ -63,7 +63,7 @@ impl ReplicaHandle {
         self.node().shards.known().ok_or(no_leader)
     }
 
-    /// Waits until this node knows any configuration: one that has just come may not.
+    /// Waits until this node knows a configuration, which a new node may not.
     pub(super) async fn hear_of_shards(&self) -> Result<(), ExecuteError> {
         if !self.node().shards.has_configuration() {
             Box::pin(self.certain_shards()).await?;
@@ -124,7 +124,7 @@ impl ReplicaHandle {
         Ok(replies)
     }
 
-    /// Asks several groups at once.
+    /// Sends batches to several groups concurrently.
     pub(super) async fn ask_all(
         &self,
         mut batches: BTreeMap<GroupId, (Batch, Vec<usize>)>,
@@ -152,7 +152,8 @@ impl ReplicaHandle {
         }
     }
 
-    /// Asks the replica that is here. `None` if there is none, or if the group went elsewhere before it did anything.
+    /// Runs a batch at the local replica. `None` if there is none, or if the group moved away
+    /// before executing anything.
     async fn ask_near(&self, group: GroupId, batch: &mut Batch) -> Option<Outcome> {
         let handle = self.near(group)?;
         let outcome = if batch.is_read_only() {
@@ -168,8 +169,8 @@ impl ReplicaHandle {
         (!has_left).then_some(outcome)
     }
 
-    /// The replica that is here, if it is worth asking. While the group's nodes change, it may be one that goes, and
-    /// hears of no leader any more.
+    /// The local replica, if it is usable. During a membership change it may be one that is leaving
+    /// and no longer hears from a leader.
     pub(crate) fn near(&self, group: GroupId) -> Option<Self> {
         let handle = self.of_group(group)?;
         let known = self.node().shards.known();
@@ -181,7 +182,7 @@ impl ReplicaHandle {
         (!is_changing || hears()).then_some(handle)
     }
 
-    /// Answers commands that only look from this group's replica.
+    /// Answers read-only commands from this group's replica.
     pub(crate) async fn answer(&self, batch: &Batch) -> Outcome {
         let failed = |error: EngineError| {
             tracing::error!("could not read: {error}");
@@ -212,7 +213,7 @@ impl ReplicaHandle {
         self.finish(replies).await.map_err(failed)
     }
 
-    /// Asks the members of a group that isn't here.
+    /// Sends a batch to the members of a group that has no local replica.
     async fn ask_members(&self, group: GroupId, mut batch: Batch) -> Outcome {
         let mut backoff = Backoff::new(self.node().config.leader_wait);
         let (mut next, mut hint) = (0, self.leader_of(group));
@@ -259,7 +260,7 @@ impl ReplicaHandle {
         replies.pop().ok_or(ExecuteError::Unknown)
     }
 
-    /// The configuration that counts now.
+    /// The current configuration, read linearizably.
     pub(crate) async fn certain_shards(&self) -> Result<Arc<Known>, ExecuteError> {
         let no_leader = ExecuteError::NoLeader { leader: None };
         // Boxed, because it may send a request to group 0, which can recurse into this function.

@@ -1,4 +1,4 @@
-//! The lease policy and the zones are chosen for the cluster, in its home group. Leaders of the others take them over.
+//! Propagates the cluster's lease policy and zone settings from the home group to the other groups.
 
 use raft::{Membership, MembershipChange, ZoneChange};
 use shard_core::CONTROLLER;
@@ -8,7 +8,7 @@ use super::ShardError;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 
-/// Does the next step; whether there may be more.
+/// Runs the next step. Returns whether there may be more.
 pub(super) async fn adopt_rules(
     handle: &ReplicaHandle,
     home: &ReplicaHandle,
@@ -38,7 +38,7 @@ pub(super) async fn adopt_rules(
     Ok(true)
 }
 
-/// What a group that is to be on these nodes does differently from the cluster.
+/// The next change that aligns a group on these nodes with the cluster's settings.
 fn next_change(
     cluster: &Membership,
     group: &Membership,

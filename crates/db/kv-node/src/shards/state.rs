@@ -16,13 +16,13 @@ use crate::ids::HOME_GROUP;
 use crate::shards::queues::Queues;
 use crate::shards::requests;
 
-/// What is counted for each group that this node leads.
+/// The migration counters of each group that this node leads.
 pub(super) type Journeys = Mutex<BTreeMap<GroupId, Journey>>;
 
-/// The record that has the latest configuration. Earlier ones are behind it: `shards/7`.
+/// The record with the latest configuration. Earlier ones have their number appended: `shards/7`.
 pub(super) const RECORD: &[u8] = SHARDS;
 
-/// What a node knows of the groups.
+/// A node's sharding state.
 #[derive(Debug)]
 pub(crate) struct Shards {
     known: RwLock<Option<Arc<Known>>>,
@@ -30,16 +30,17 @@ pub(crate) struct Shards {
     is_sharded: AtomicBool,
     /// The cluster has a group 0, or is about to.
     pub(super) was_sharded: AtomicBool,
-    /// The revision of the home group's records that was looked at.
+    /// The last seen revision of the home group's records.
     seen: AtomicU64,
-    /// Rings when any of this changes, or group 0 begins here.
+    /// Notified when any of this changes, or when group 0 starts on this node.
     pub(super) news: watch::Sender<()>,
     pub(crate) requests: requests::Requests,
     pub(super) queues: Queues,
     pub(super) journeys: Journeys,
-    /// Whether clients were there when slots last moved.
+    /// Whether there was client load during the last migration.
     pub(super) had_clients: AtomicBool,
-    /// Held by the leader of a group here while it changes the configuration: of many at once only one would succeed.
+    /// Serializes configuration changes by this node's leaders: of concurrent ones only one would
+    /// succeed.
     pub(super) turn: tokio::sync::Mutex<()>,
     /// Held while the members of group 0 change: see `sync_controller`.
     pub(super) members: tokio::sync::Mutex<()>,
@@ -63,7 +64,7 @@ impl Default for Shards {
     }
 }
 
-/// What the records of group 0 say, if anything.
+/// The configuration in group 0's records, if any.
 pub(super) fn read(system: &SystemRecords) -> Option<Known> {
     let record = system.get(RECORD)?;
     match Configuration::decode(&record.value) {
@@ -76,10 +77,10 @@ pub(super) fn read(system: &SystemRecords) -> Option<Known> {
 }
 
 impl Shards {
-    /// The home group has applied something.
+    /// Updates the flags after the home group has applied entries.
     ///
-    /// It may have given slots away before this node's group 0 has heard of it. So who has caught up with the home group knows
-    /// that it isn't all there is.
+    /// It may have given up slots before this node's group 0 learns of that. So a reader that has
+    /// caught up with the home group also sees that the cluster is sharded.
     #[inline]
     pub(crate) fn home_applied(&self, view: &ReadView<'_>) {
         let system = view.system();
@@ -101,7 +102,7 @@ impl Shards {
         }
     }
 
-    /// Group 0 has applied something.
+    /// Updates the configuration after group 0 has applied entries.
     pub(crate) fn controller_applied(&self, system: &SystemRecords) {
         let known = self.known.read().as_ref().map(|known| known.version);
         if system.get(RECORD).map(|record| record.version) == known {
@@ -123,7 +124,7 @@ impl Shards {
         self.is_sharded.load(Ordering::Acquire)
     }
 
-    /// Notes that the home group has everything again, if it does at this node.
+    /// Records that the home group owns all slots again, if it does at this node.
     pub(crate) fn come_together(&self, view: &ReadView<'_>) {
         // Neither changes while it is held.
         let known = self.known.read();
@@ -147,7 +148,7 @@ impl Shards {
     }
 }
 
-/// Whether a group serves all slots, and none come or go.
+/// Whether a group serves all slots, and none is migrating.
 #[inline]
 fn has_everything(view: &ReadView<'_>) -> bool {
     view.slots().is_none() || view.has_all_slots() && view.shifts().is_empty()

@@ -1,14 +1,14 @@
 //! Snapshots of all groups at a write barrier: from the local replica, or else from a peer.
 //!
 //! ```text
-//! who has a replica          who makes the backup
+//! replica                    backup coordinator
 //! writes a checkpoint
-//! about how much it is  -->
-//!                       <--  its turn: one group after the other, in the order of their numbers, so that no two
-//!                            backups wait for each other
+//! approximate size      -->
+//!                       <--  its turn: groups go in the order of their numbers, so that two
+//!                            backups cannot deadlock
 //! ready                 -->
 //!                            sets the write barrier
-//! the snapshot of that  -->  ..
+//! snapshot at barrier   -->  ..
 //! ```
 
 pub(crate) mod remote;
@@ -36,20 +36,20 @@ const ATTEMPTS: usize = 3;
 /// How long a replica may take to write a checkpoint.
 const PREPARING_MAX: Duration = Duration::from_secs(240);
 
-/// How long it may take to be ready then.
+/// How long it may then take to become ready.
 const READY_MAX: Duration = Duration::from_secs(30);
 
 /// How long a replica waits for the barrier at most.
 const BARRIER_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Bytes of one chunk, and chunks that wait.
+/// The size of a chunk, and the number of queued chunks.
 const CHUNK_BYTES: usize = 256 << 10;
 pub(crate) const CHUNKS_MAX: usize = 8;
 
-/// What a replica sends; text where it can't go on.
+/// A chunk from a replica, or an error message.
 pub(crate) type Chunk = Result<Bytes, Box<str>>;
 
-/// The end of a replica.
+/// The sending end, at a replica.
 #[derive(Debug)]
 pub(crate) struct Source {
     pub(crate) barrier: Bytes,
@@ -105,18 +105,18 @@ fn send(
     }
 }
 
-/// The other end: a group's snapshot, to be read.
+/// The receiving end: a reader of one group's snapshot.
 #[derive(Debug)]
 pub(crate) struct Supply {
     turn: Option<oneshot::Sender<()>>,
     chunks: mpsc::Receiver<Chunk>,
     chunk: Bytes,
-    /// About how many bytes of keys and values there are.
+    /// The approximate size of the keys and values.
     pub(crate) data_bytes: u64,
 }
 
 impl Supply {
-    /// Both ends.
+    /// Creates both ends.
     fn new(barrier: &Bytes) -> (Source, Self) {
         let (turn, its_turn) = oneshot::channel();
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
@@ -195,8 +195,8 @@ pub enum SupplyError {
 }
 
 impl ReplicaHandle {
-    /// The snapshots of all groups at one moment, that of the home group first. Everything that was acknowledged before
-    /// is in them, and each command in several groups is whole or not at all.
+    /// Snapshots of all groups at one instant, the home group's first. They contain every write
+    /// acknowledged before, and each cross-shard transaction entirely or not at all.
     pub(crate) async fn supplies(&self) -> Result<Vec<Supply>, SupplyError> {
         for _ in 0..ATTEMPTS {
             let id = [random().to_le_bytes(), random().to_le_bytes()].concat();
@@ -221,7 +221,7 @@ impl ReplicaHandle {
         Err(SupplyError::Restless)
     }
 
-    /// Finds a replica of a group that has written down what it has.
+    /// Finds a replica of a group that has written its checkpoint.
     async fn prepare(&self, group: GroupId, barrier: &Bytes) -> Result<Supply, SupplyError> {
         if let Some(here) = self.of_group(group) {
             let (source, mut supply) = Supply::new(barrier);

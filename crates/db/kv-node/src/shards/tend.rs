@@ -1,4 +1,5 @@
-//! Looking after the groups of a node: which of them it has, and all that their leaders do without being asked.
+//! Background maintenance of a node's groups: which replicas it hosts, and the tasks of their
+//! leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ use crate::shards::backoff::PERIOD;
 use crate::shards::controller_sync::sync_controller;
 use crate::shards::migration_source::MigrationSource;
 
-/// Looks after the groups of a node for as long as it runs.
+/// Maintains a node's groups for as long as it runs.
 pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     // They end when the node does, or when other nodes have the group.
     let mut tended: BTreeMap<GroupId, JoinSet<()>> = BTreeMap::new();
@@ -88,7 +89,7 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     }
 }
 
-/// Begins all that is done for a group that is here.
+/// Starts the background tasks of a local group.
 fn tasks_of(home: &ReplicaHandle, group: GroupId) -> Option<JoinSet<()>> {
     let handle = home.of_group(group)?;
     let mut tasks = JoinSet::new();
@@ -102,7 +103,7 @@ fn tasks_of(home: &ReplicaHandle, group: GroupId) -> Option<JoinSet<()>> {
     Some(tasks)
 }
 
-/// Looks after one group while this node leads it.
+/// Maintains one group while this node leads it.
 async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
     let group = handle.replica.group;
     let mut news = handle.node().shards.watch();
@@ -151,7 +152,7 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
     }
 }
 
-/// Does what is next; whether there may be more.
+/// Runs the leader's next step. Returns whether there may be more.
 async fn lead_once(handle: &ReplicaHandle, home: &ReplicaHandle) -> Result<bool, ShardError> {
     // Nothing else depends on these two.
     let (adopted, announced) = tokio::join!(adopt_rules(handle, home), announce(handle));
@@ -161,7 +162,7 @@ async fn lead_once(handle: &ReplicaHandle, home: &ReplicaHandle) -> Result<bool,
     Ok(adopted? || announced?)
 }
 
-/// Whether nothing waits for time to pass.
+/// Whether no pending work needs a timer.
 fn is_at_rest(handle: &ReplicaHandle) -> bool {
     let is_placed = handle.node().shards.known().is_none_or(|known| {
         let group = known.configuration.groups.get(&handle.replica.group);
@@ -170,7 +171,7 @@ fn is_at_rest(handle: &ReplicaHandle) -> bool {
     is_placed && handle.view().sealed_restore().is_none()
 }
 
-/// Does what is next about slots; whether there may be more.
+/// Runs the next step of slot migration. Returns whether there may be more.
 async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     let group = handle.replica.group;
     let Some(known) = handle.node().shards.known() else {

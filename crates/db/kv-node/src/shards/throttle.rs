@@ -12,19 +12,20 @@ use tokio::time::{Instant, sleep};
 
 use crate::node::handle::ReplicaHandle;
 
-/// An entry that takes longer than this shares the nodes with others, even if none has ever been faster.
+/// A longer commit latency indicates contention, even if no entry has been faster.
 const USUAL: Duration = Duration::from_millis(10);
 
-/// The longest pause: slots arrive some day, however busy all are.
+/// The longest pause, which guarantees progress under any load.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Clients are assumed for this long at the start, which is enough to see a request under load.
 const CLIENTS_ASSUMED: Duration = Duration::from_millis(4);
 
-/// For so long after a request, more are expected.
+/// More requests are expected for this long after a request.
 const CLIENTS_EXPECTED: Duration = Duration::from_millis(50);
 
-/// How much is done in one entry. Others wait while it is applied, and every entry costs a sync.
+/// The limits on the work per entry. Other requests wait while it is applied, and every entry costs
+/// a sync.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// Bytes of records that are copied.
@@ -53,7 +54,8 @@ impl Limits {
     };
 }
 
-/// About how much data migrates at once. What clients write to it while it is copied has to be noted, and is sent twice.
+/// The approximate size of one migration. Client writes to it during the copy must be tracked, and
+/// are sent twice.
 pub(super) fn migration_bytes(handle: &ReplicaHandle) -> u64 {
     match handle.node().shards.had_clients.load(Ordering::Relaxed) {
         true => 16 << 20,
@@ -64,11 +66,11 @@ pub(super) fn migration_bytes(handle: &ReplicaHandle) -> u64 {
 /// The throttle of one migration.
 pub(super) struct Throttle<'h> {
     handle: &'h ReplicaHandle,
-    /// What changes when clients ask this node for anything.
+    /// A value that changes with every client request at this node.
     turn: u32,
-    /// From where on it isn't known whether clients of any node have written to this group.
+    /// The first revision not yet checked for client writes, from any node, to this group.
     revision: LogIndex,
-    /// Until then there are clients.
+    /// Clients are assumed to be active until then.
     clients_until: Instant,
     delay: QueueingDelay,
 }
@@ -109,7 +111,7 @@ impl<'h> Throttle<'h> {
         has_clients
     }
 
-    /// How much the next entry may do.
+    /// The limits for the next entry.
     pub(super) fn limits(&mut self) -> Limits {
         if self.has_clients() {
             Limits::LOADED
@@ -118,7 +120,7 @@ impl<'h> Throttle<'h> {
         }
     }
 
-    /// Pauses if there are clients and the last entry, which `took` so long, was delayed.
+    /// Pauses if there are clients and the last entry's latency, `took`, shows queueing.
     pub(super) async fn pause(&mut self, took: Duration) {
         let pause = self.delay.pause_after(took);
         if !pause.is_zero() && self.has_clients() {
@@ -127,10 +129,10 @@ impl<'h> Throttle<'h> {
     }
 }
 
-/// What others add to the time that an entry takes.
+/// Estimates the latency that other traffic adds to an entry.
 #[derive(Debug)]
 struct QueueingDelay {
-    /// What the fastest entry took.
+    /// The lowest latency of any entry.
     fastest: Duration,
 }
 
@@ -141,7 +143,7 @@ impl Default for QueueingDelay {
 }
 
 impl QueueingDelay {
-    /// Twice what others added.
+    /// Twice the added latency.
     fn pause_after(&mut self, took: Duration) -> Duration {
         self.fastest = self.fastest.min(took);
         let added = took.saturating_sub(2 * self.fastest);

@@ -15,10 +15,10 @@ use crate::api::monitor::Monitor;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 
-/// What the names of these records begin with; the node's number follows.
+/// The name prefix of these records; the node's number follows.
 const PREFIX: &[u8] = b"doors/resp/";
 
-/// A node, as Redis clients reach it.
+/// A node's address for Redis clients.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Place {
     /// The node.
@@ -63,7 +63,7 @@ impl Topology {
         self.places.iter().find(|place| place.node == node)
     }
 
-    /// The runs of a group.
+    /// The slot ranges of a group.
     pub fn runs_of(&self, group: GroupId) -> impl Iterator<Item = (u16, u16)> {
         let runs = self.runs.iter();
         runs.filter(move |(.., of)| *of == group)

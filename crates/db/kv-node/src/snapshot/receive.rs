@@ -1,13 +1,12 @@
-//! Snapshots from a leader: collected in a file, installed as a whole.
+//! Receives a leader's snapshot into a file, and installs it atomically.
 //!
-//! Installing changes two things on disk that can't be changed at once: the engine and the log.
-//! A third file makes it one step. It says "the log shall begin after index i with these members,
-//! and `install.data` is the state there". It is written when all data is durable, and removed
-//! when the log has its new beginning. A start that finds it does everything again, which changes
-//! nothing that was done already.
+//! An installation changes both the engine and the log, which cannot be done in one write. An
+//! intent file makes it atomic: it records the log's new base and members, and that `install.data`
+//! is the state there. It is written once all data is durable, and removed once the log has its new
+//! base. A start that finds it repeats the installation, which is idempotent.
 //!
 //! ```text
-//! receiving       pieces so far; removed at a start
+//! receiving       chunks so far; removed at a start
 //! install.data    the complete snapshot
 //! install.meta    "KINS" version u8 | group u64 | index u64 | term u64 | length u32 | members |
 //!                 crc32c u32
@@ -65,7 +64,7 @@ impl Receiver {
         }
     }
 
-    /// Keeps a chunk. Returns how many bytes are here, from the start.
+    /// Stores a chunk. Returns the number of bytes received so far.
     pub(super) fn store(&mut self, id: SnapshotId, offset: u64, data: &[u8]) -> io::Result<u64> {
         if offset == 0 {
             let path = self.dir.join("receiving");
@@ -89,9 +88,9 @@ impl Receiver {
         Ok(receiving.bytes)
     }
 
-    /// Puts a complete snapshot in place of the engine's state, durably.
+    /// Durably replaces the engine's state with a complete snapshot.
     ///
-    /// The outer error is one that the node can't go on after.
+    /// The outer error is fatal to the node.
     pub(super) fn install(
         &mut self,
         engine: &dyn Engine,
@@ -117,7 +116,7 @@ impl Receiver {
         }
     }
 
-    /// Makes the snapshot, and what to do with it, durable.
+    /// Makes the snapshot and its intent file durable.
     fn prepare(
         &mut self,
         group: GroupId,
@@ -140,7 +139,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// Forgets the pieces of a snapshot that is not wanted any more.
+    /// Discards the chunks of a snapshot that is no longer needed.
     pub(super) fn discard(&mut self, id: SnapshotId) {
         if self
             .receiving
@@ -151,7 +150,7 @@ impl Receiver {
         }
     }
 
-    /// The log stands on the snapshot.
+    /// Removes the installation's files, once the log's base is the snapshot.
     pub(super) fn forget(&self) {
         // The data last: a meta file without it would stop the next start.
         remove(&self.dir.join("install.meta"));
@@ -169,7 +168,7 @@ fn install_file(engine: &dyn Engine, dir: &Path, expected: LogIndex) -> Result<(
     }
 }
 
-/// Removes a file that may not be there; what stays is removed at the next start.
+/// Removes a file, if it exists. After a failure, the next start removes it.
 fn remove(path: &Path) {
     match fs::remove_file(path) {
         Ok(()) => {}
@@ -178,7 +177,7 @@ fn remove(path: &Path) {
     }
 }
 
-/// A snapshot whose installation was begun.
+/// An installation in progress.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Installation {
     pub(crate) group: GroupId,
@@ -228,8 +227,8 @@ impl Installation {
     }
 }
 
-/// Finishes an installation that a crash interrupted, as far as the engine is concerned. The log
-/// must then get the base that is returned, and [`clean_up`] be called.
+/// Completes the engine's part of an installation that a crash interrupted. The caller must then
+/// give the log the returned base, and call [`clean_up`].
 pub(crate) fn pending_installation(
     dir: &Path,
     engine: &dyn Engine,

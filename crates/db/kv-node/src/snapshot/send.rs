@@ -1,4 +1,4 @@
-//! Snapshots for followers: written to a file once, read in pieces by any number of them.
+//! Snapshots for followers: written to a file once, and read in chunks by any number of them.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -55,7 +55,8 @@ impl Spools {
         }
     }
 
-    /// A chunk of the snapshot that a follower is getting, or the first one of a good one.
+    /// Reads a chunk of the snapshot that a follower is receiving, or the first chunk of one that
+    /// is recent enough.
     pub(super) fn read(
         &mut self,
         engine: &dyn Engine,
@@ -92,7 +93,7 @@ impl Spools {
         })
     }
 
-    /// Writes a snapshot of now to a file.
+    /// Writes a snapshot of the current state to a file.
     fn spool(&mut self, engine: &dyn Engine) -> Result<usize, SendError> {
         while self.spools.len() >= SPOOLS_MAX {
             remove(&self.spools.remove(0));
@@ -126,7 +127,7 @@ impl Spools {
         Ok(self.spools.len() - 1)
     }
 
-    /// A follower needs a snapshot no more; the last one to leave removes it.
+    /// Releases a follower's use of a snapshot. The last release removes the file.
     pub(super) fn release(&mut self, to: NodeId, snapshot: SnapshotId) {
         for spool in &mut self.spools {
             if spool.id == snapshot {

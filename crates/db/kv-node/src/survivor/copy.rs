@@ -1,4 +1,4 @@
-//! Files of a survivor: copied, cut, renamed.
+//! File operations for disaster recovery: copy, truncate, rename.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -14,7 +14,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Surviv
     }
 }
 
-/// Whether a directory can have this name.
+/// Whether a directory is missing or empty.
 pub(super) fn is_free(dir: &Path) -> bool {
     match fs::read_dir(dir) {
         Ok(mut names) => names.next().is_none(),
@@ -22,7 +22,7 @@ pub(super) fn is_free(dir: &Path) -> bool {
     }
 }
 
-/// Removes a directory that may not be there.
+/// Removes a directory, if it exists.
 pub(super) fn remove(dir: &Path) -> Result<(), SurvivorError> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(failed("remove", dir)(error)),
@@ -30,13 +30,13 @@ pub(super) fn remove(dir: &Path) -> Result<(), SurvivorError> {
     }
 }
 
-/// Gives a directory its name, durably.
+/// Renames a directory durably.
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), SurvivorError> {
     let renamed = fs::rename(from, to).and_then(|()| files::sync_names_around(to));
     renamed.map_err(failed("make", to))
 }
 
-/// Copies a directory that may not be there, durably.
+/// Copies a directory durably, if it exists.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<(), SurvivorError> {
     let names = match fs::read_dir(from) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -57,14 +57,14 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), SurvivorError> {
     synced.map_err(failed("make", to))
 }
 
-/// Files that the log keeps for later: nothing is in them.
+/// Whether a file is a spare log segment, which holds no data.
 fn is_spare(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     name.starts_with("spare-")
 }
 
-/// Takes off everything from a damaged place of a log on, so that it ends there as after a crash.
-/// False if that can't help.
+/// Truncates a log at a corrupt offset, so that it ends as after a crash. Returns false if that
+/// cannot help.
 pub(super) fn cut(file: &Path, at: u64) -> Result<bool, SurvivorError> {
     let is_segment = file.extension().is_some_and(|it| it == "wal");
     let is_text = file.file_name().is_some_and(|it| it == "logs.txt");

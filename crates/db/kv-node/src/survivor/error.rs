@@ -1,4 +1,4 @@
-//! Why no cluster can be made of a survivor.
+//! Errors of disaster recovery.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ pub enum SurvivorError {
     /// A part of the data would be missing.
     #[error("the keys of slots {slots} are in none of these directories")]
     Missing {
-        /// Which slots.
+        /// The missing slots.
         slots: SlotSet,
     },
     /// The cluster was in the middle of a restore, so it has no complete data.
@@ -44,22 +44,22 @@ pub enum SurvivorError {
     Entries {
         /// The first of them.
         from: LogIndex,
-        /// Why.
+        /// The cause.
         #[source]
         source: wal::ReadError,
     },
     /// A newer release wrote an entry.
     #[error("entry {index} is not understood: use the release that wrote it, or a newer one")]
     Unknown {
-        /// Which.
+        /// The entry's index.
         index: LogIndex,
     },
     /// An entry can't be applied.
     #[error("entry {index} can't be applied")]
     Apply {
-        /// Which.
+        /// The entry's index.
         index: LogIndex,
-        /// Why.
+        /// The cause.
         #[source]
         source: engine::EngineError,
     },
@@ -68,7 +68,7 @@ pub enum SurvivorError {
     Engine {
         /// The directory.
         dir: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: engine::EngineError,
     },
@@ -77,7 +77,7 @@ pub enum SurvivorError {
     Io {
         /// The failed operation.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's error.
         #[source]

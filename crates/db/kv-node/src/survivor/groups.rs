@@ -1,4 +1,4 @@
-//! Several groups, each from the survivor that knows the most of it, made into one.
+//! Merges several groups into one, taking each from its most advanced survivor.
 //!
 //! Their logs may end at different times. Operations in flight are resolved as the groups would
 //! resolve them: a slot stays where it was last served, and a cross-shard transaction commits if
@@ -21,13 +21,13 @@ use crate::disk::{DataDir, group_dir};
 use crate::ids::HOME_GROUP;
 use crate::snapshot::pending_installation;
 
-/// For how long answers of commands that are ended here are kept, in milliseconds.
+/// The retention of replies to transactions that are resolved here, in milliseconds.
 const KEPT_MS: u64 = 60_000;
 
-/// A group as it was left.
+/// A group's surviving state.
 struct Left {
     group: GroupId,
-    /// Whose it was.
+    /// The node that it comes from.
     node: NodeId,
     engine: FjallEngine,
 }
@@ -106,15 +106,15 @@ pub(super) fn revive(
     })
 }
 
-/// What is taken from one survivor.
+/// The state taken from one survivor.
 struct Taken {
     groups: Vec<Left>,
     damage: Option<CorruptError>,
-    /// What was certain to be committed of the first group.
+    /// The known commit index of the home group.
     committed: LogIndex,
 }
 
-/// Copies some groups of a survivor, and applies what the log holds of them.
+/// Copies some groups of a survivor, and replays their logs.
 fn take(survivor: &Survivor, dir: &Path, groups: &[GroupId]) -> Result<Taken, SurvivorError> {
     make_dir(dir)?;
     let log = dir.join("wal");
@@ -185,14 +185,14 @@ fn run(engine: &FjallEngine, command: &Command<'_>) -> Result<Reply, SurvivorErr
     Ok(replies.pop().unwrap_or(Reply::Nil))
 }
 
-/// For each group the slots of which it knows the latest.
+/// For each group, the slots for which it has the latest state.
 fn divide(groups: &[Left]) -> Vec<SlotSet> {
     let views: Vec<_> = groups.iter().map(|left| left.engine.view()).collect();
     let machines: Vec<_> = views.iter().map(ReadView::machine).collect();
     StateMachine::divide(&machines)
 }
 
-/// Has every slot served by the group that knows the latest of it.
+/// Assigns every slot to the group that has its latest state.
 fn settle(groups: &[Left]) -> Result<(), SurvivorError> {
     for Left { group, engine, .. } in groups {
         let view = engine.view();
@@ -226,7 +226,7 @@ fn settle(groups: &[Left]) -> Result<(), SurvivorError> {
     Ok(())
 }
 
-/// A group that has some slots, and nothing in them.
+/// A group that owns some slots, and has no keys.
 fn empty_group(dir: &Path, slots: SlotSet) -> Result<Left, SurvivorError> {
     let group = GroupId::new(u64::from(u32::MAX));
     make_dir(dir)?;
@@ -253,7 +253,7 @@ fn shift(engine: &FjallEngine, id: u64, step: ShiftStep<'_>) -> Result<(), Survi
     Ok(())
 }
 
-/// Ends commands in several groups that hold keys: they are done if that was decided.
+/// Resolves prepared cross-shard transactions: they commit if that was decided.
 fn decide(groups: &[Left]) -> Result<(), SurvivorError> {
     let divided = divide(groups);
     for Left { engine, .. } in groups {
@@ -283,7 +283,7 @@ fn decide(groups: &[Left]) -> Result<(), SurvivorError> {
     Ok(())
 }
 
-/// Fills an engine with everything; the last entry that it stands for.
+/// Installs the union of all groups in an engine. Returns its last index and term.
 fn unite(
     groups: &[Left],
     engine: &FjallEngine,

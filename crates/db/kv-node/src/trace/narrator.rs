@@ -1,4 +1,4 @@
-//! From what happens in the consensus core to the lines of the trace.
+//! Formats the events of the consensus core as lines of the trace.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
@@ -9,10 +9,10 @@ use stdx::{NodeId, Term};
 
 use crate::log_lines::{NOOP, operations};
 
-/// What is shown of one operation.
+/// The maximum length shown of one operation.
 const OPERATION_CHARS_MAX: usize = 200;
 
-/// Something that may deserve a line. Made on the Raft thread, so making one copies no data.
+/// An event that may produce a line. Created on the Raft thread, so it copies no data.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Record {
     Role {
@@ -27,7 +27,7 @@ pub(crate) enum Record {
     Round {
         term: Term,
         round: Round,
-        /// It says that the sender has a lease.
+        /// Whether it asserts that the sender has a lease.
         grants: bool,
     },
     /// An answer to a leader's message.
@@ -40,16 +40,16 @@ pub(crate) enum Record {
     },
     /// A node can't be reached.
     Unreachable(NodeId),
-    /// Operations came in to be executed, as the payload of an entry.
+    /// Operations were received, as the payload of an entry.
     Received(Bytes),
-    /// A read came in.
+    /// A read was received.
     Read(Bytes),
     /// Entries were applied.
     Applied { leading: bool, entries: Entries },
 }
 
 impl Record {
-    /// What an event deserves.
+    /// The record for an event, if any.
     pub(crate) const fn of_event(event: &Event) -> Option<Self> {
         match *event {
             Event::RoleChanged {
@@ -68,7 +68,7 @@ impl Record {
         }
     }
 
-    /// What a message that is sent deserves.
+    /// The record for an outgoing message, if any.
     pub(crate) fn of_message(to: NodeId, message: &Message) -> Option<Self> {
         match message {
             Message::AppendEntries(append) => Some(Self::Round {
@@ -89,7 +89,7 @@ impl Record {
         }
     }
 
-    /// Bytes that it keeps in memory.
+    /// The memory that it retains.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Received(payload) | Self::Read(payload) => payload.len(),
@@ -99,11 +99,11 @@ impl Record {
     }
 }
 
-/// Tells a node's story, one record after the other.
+/// Formats a node's records in sequence.
 #[derive(Clone, Debug)]
 pub(crate) struct Narrator {
     node: NodeId,
-    /// The newest round that was told of.
+    /// The newest round that was traced.
     round: (Term, Round),
     /// This node leads and has no lease yet.
     waits: bool,
@@ -157,7 +157,7 @@ impl Narrator {
     }
 }
 
-/// The lines of a node's dealings with others and with operations, which need no memory.
+/// Formats messages and operations, which needs no state.
 fn dealing(out: &mut String, node: u64, record: &Record) -> fmt::Result {
     match record {
         Record::Role { .. } | Record::LeaseWait | Record::Round { .. } => Ok(()),
@@ -210,7 +210,7 @@ fn received(out: &mut String, node: u64, operation: &str) -> fmt::Result {
     writeln!(out, "Node {node} (leader) received an {operation} request.")
 }
 
-/// The lines of a node that plays another part.
+/// Formats a change of role.
 fn role(
     out: &mut String,
     node: u64,

@@ -1,4 +1,4 @@
-//! The node's port: other nodes and gRPC clients come to the same one.
+//! The listener that peers and gRPC clients share.
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -18,10 +18,10 @@ use crate::transport::join::answer_ask;
 use crate::transport::link::prepare;
 use crate::transport::peers::Transport;
 
-/// How long a new connection may take to say what it is.
+/// The timeout for the first bytes of a new connection, which identify its protocol.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where clients of gRPC go: sockets as they are, and those with something around them.
+/// The queues of gRPC connections: plain sockets, and encrypted or metered streams.
 #[derive(Clone, Debug)]
 pub(crate) struct GrpcQueues {
     pub(crate) plain: mpsc::Sender<TcpStream>,
@@ -38,8 +38,8 @@ impl GrpcQueues {
     }
 }
 
-/// Accepts connections for ever: links of other nodes go to `peers`, their other requests are
-/// served here, and clients go to `grpc`.
+/// Accepts connections forever. Peers' links go to `peers`, their other requests are served here,
+/// and clients go to `grpc`.
 pub(crate) async fn serve(
     transport: Transport,
     mut listener: Listener,
@@ -90,8 +90,8 @@ async fn serve_peer(transport: &Transport, stream: Stream, peer: SocketAddr, que
     }
 }
 
-/// What a node of another release is told. Nodes of both go on as two parts of a divided cluster: the
-/// majority serves, the others catch up once they are of the same release.
+/// The refusal for a peer with another protocol version. The cluster is then partitioned by
+/// version: the majority serves, and the others catch up once they run the same release.
 fn refuse_release(preface: [u8; PREFACE.len()]) -> Option<Bytes> {
     let ([name @ .., version], [own_name @ .., own_version]) = (preface, PREFACE);
     let mut refusal = ItemBuilder::new(Kind::Refusal);

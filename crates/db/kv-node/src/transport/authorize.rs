@@ -1,4 +1,4 @@
-//! Authorization of peers: tells TLS which hosts are members, and turns other certificates away.
+//! Authorization of peers: gives TLS the members' hosts, and rejects other certificates.
 
 use core::time::Duration;
 use std::io;
@@ -36,7 +36,7 @@ pub(super) fn is_authorized(stream: &Stream) -> bool {
     !stream.is_encrypted() || stream.identity() == Some(&Identity::Node)
 }
 
-/// Tells an unauthorized peer what to do, without decoding anything it sent.
+/// Sends an unauthorized peer a refusal with the remedy, without decoding anything it sent.
 pub(super) async fn refuse(mut stream: Stream, peer: SocketAddr) {
     let whose = match stream.identity() {
         Some(Identity::Client(name)) => format!("the certificate of \"{}\"", name.escape_ascii()),

@@ -18,7 +18,7 @@ use crate::transport::frame::{FrameError, put_text, take_text, take_u64};
 /// The first line of the file: its format. Files of earlier versions have none.
 const HEADER: &str = "kontiki 1";
 
-/// Most entries taken from another node.
+/// The maximum number of entries accepted from a peer.
 const ENTRIES_MAX: u64 = 1_024;
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -41,13 +41,13 @@ impl Book {
             .map(|entry| Arc::clone(&entry.address))
     }
 
-    /// Where all nodes but one are.
+    /// The addresses of all nodes but one.
     pub(crate) fn addresses_without(&self, node: NodeId) -> Vec<String> {
         let others = self.entries.iter().filter(|(other, _)| **other != node);
         others.map(|(_, entry)| entry.address.to_string()).collect()
     }
 
-    /// States where a node is. True if that is news.
+    /// Sets a node's address. Returns true if it changed.
     pub(crate) fn set(&mut self, node: NodeId, address: &str, now_ms: u64) -> bool {
         if self
             .entries
@@ -67,7 +67,7 @@ impl Book {
         true
     }
 
-    /// A first guess, which any statement overrides.
+    /// Sets an initial address, which any other entry overrides.
     pub(crate) fn suggest(&mut self, node: NodeId, address: &str) {
         self.entries.entry(node).or_insert_with(|| Entry {
             address: address.into(),
@@ -75,7 +75,7 @@ impl Book {
         });
     }
 
-    /// Takes over what is newer in another book. True if anything was.
+    /// Merges the newer entries of another book. Returns true if there were any.
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
         let mut changed = false;
         for (node, entry) in &other.entries {

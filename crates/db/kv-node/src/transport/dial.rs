@@ -1,16 +1,16 @@
-//! Connecting to other nodes, encrypted or not.
+//! Connections to peers, with or without TLS.
 
 use std::io;
 
 use listen::{Demand, Identity, Stream, Tls};
 use tokio::net::TcpStream;
 
-/// Which way to try next.
+/// The connection mode to try next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Attempt {
-    /// As it should be.
+    /// The preferred mode.
     First,
-    /// After the first way failed: perhaps the other node doesn't encrypt yet.
+    /// The fallback: the peer may not use TLS yet.
     Second,
 }
 
@@ -25,8 +25,8 @@ impl Attempt {
 
 /// Connects to a node at `host:port`.
 ///
-/// While a cluster moves to encryption some of its nodes know it and some don't, and each of the two ways may fail. Who
-/// dials tries them in turn.
+/// During a rolling migration to TLS only some nodes use it, so either mode may fail. The caller
+/// tries them in turn.
 pub(crate) async fn dial(tls: Option<&Tls>, address: &str, attempt: Attempt) -> io::Result<Stream> {
     let Some(tls) = tls else {
         return Ok(TcpStream::connect(address).await?.into());
@@ -41,7 +41,7 @@ pub(crate) async fn dial(tls: Option<&Tls>, address: &str, attempt: Attempt) -> 
     Ok(stream)
 }
 
-/// Connects whichever way works.
+/// Connects in whichever mode works.
 pub(crate) async fn dial_either(tls: Option<&Tls>, address: &str) -> io::Result<Stream> {
     match dial(tls, address, Attempt::First).await {
         Ok(stream) => Ok(stream),

@@ -1,4 +1,4 @@
-//! The bytes on a connection between two nodes.
+//! The wire format of the peer protocol.
 //!
 //! ```text
 //! connection   preface "KONTIKI" version u8 | item ..
@@ -27,7 +27,8 @@
 //! A node ignores the rest of an item from the first section that it does not know.
 //!
 //! Integers are little-endian. The version in the preface no longer changes: a new kind of item or
-//! field belongs to a [`Feature`](crate::features::level::Feature), and is sent only once that is enabled.
+//! field belongs to a [`Feature`](crate::features::level::Feature), and is sent only once that is
+//! enabled.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use group_core::Outcome;
@@ -41,29 +42,29 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use crate::error::ExecuteError;
 use crate::features::{Advertisement, Levels};
 
-/// What a connection begins with. The last byte is the version of all that follows.
+/// The preface of a connection. The last byte is the protocol version.
 pub(crate) const PREFACE: [u8; 8] = *b"KONTIKI\x05";
 
-/// The largest item: the largest entry, and room for what surrounds it.
+/// The maximum item size: the largest entry plus its framing.
 pub(crate) const ITEM_BYTES_MAX: usize = 64 << 20;
 
 /// An item of Raft messages is closed when it has grown to this.
 pub(crate) const RAFT_ITEM_BYTES_TARGET: usize = 1 << 20;
 
-/// Bytes before an item's body.
+/// The size of an item's header.
 pub(crate) const HEADER_BYTES: usize = 9;
 
-/// Room asked for before a read.
+/// The capacity reserved before a read.
 const READ_BYTES: usize = 64 << 10;
 
-/// Room that is worth a read.
+/// The least spare capacity with which a read proceeds.
 const READ_BYTES_MIN: usize = 4 << 10;
 
 /// A smaller Raft message is copied out of the read buffer. The log cache counts only an entry's
 /// own bytes, so as a slice it would keep the messages of other groups alive unaccounted.
 const SHARED_MESSAGE_BYTES_MIN: usize = RAFT_ITEM_BYTES_TARGET / 2;
 
-/// What an item is.
+/// The type of an item.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -105,7 +106,7 @@ impl Kind {
     }
 }
 
-/// Why a connection can't go on.
+/// Why a connection failed.
 #[derive(Debug, Error)]
 pub(crate) enum FrameError {
     #[error("the connection was closed")]
@@ -118,7 +119,7 @@ pub(crate) enum FrameError {
     Checksum,
     #[error("{what} is not understood")]
     Malformed { what: &'static str },
-    /// One of the two nodes doesn't want to talk to the other.
+    /// One of the two nodes refused the other.
     #[error("{0}")]
     Refused(Box<str>),
 }
@@ -169,7 +170,7 @@ pub(crate) struct FrameBuilder {
 }
 
 impl FrameBuilder {
-    /// Adds a message; returns an item that has become large enough to go.
+    /// Adds a message. Returns the item once it is large enough to send.
     pub(crate) fn push(&mut self, group: GroupId, message: &Message) -> Option<Bytes> {
         if self.buffer.is_empty() {
             begin(&mut self.buffer, Kind::Raft);
@@ -243,7 +244,7 @@ impl<R: AsyncRead + Unpin> ItemReader<R> {
         }
     }
 
-    /// The next item; payloads share the memory that they were read into. May be cancelled.
+    /// The next item; payloads share the read buffer. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<(Kind, Bytes), FrameError> {
         loop {
             if let Some(item) = self.take()? {
@@ -278,9 +279,10 @@ impl<R: AsyncRead + Unpin> ItemReader<R> {
         Ok(Some((kind, item.slice(HEADER_BYTES..))))
     }
 
-    /// Makes room to read, and for all that is `missing`, so that a large item is read into one piece.
+    /// Reserves capacity for a read and for all `missing` bytes, so that a large item is
+    /// contiguous.
     ///
-    /// What is left of the memory is used up first: an item keeps all alive that was read with it.
+    /// Remaining capacity is used first, because an item keeps its whole buffer alive.
     fn make_room(&mut self, missing: usize) {
         if self.buffer.capacity() - self.buffer.len() < missing.max(READ_BYTES_MIN) {
             self.buffer.reserve(missing.max(READ_BYTES));
@@ -296,7 +298,7 @@ pub(crate) fn take_u8(body: &mut Bytes) -> Result<u8, FrameError> {
     body.try_get_u8().map_err(|_| malformed("a byte"))
 }
 
-/// A length of 32 bits and as many bytes.
+/// Takes a byte string with a 32-bit length prefix.
 pub(crate) fn take_chunk(body: &mut Bytes) -> Result<Bytes, FrameError> {
     let length = body.try_get_u32_le().map_err(|_| malformed("a length"))? as usize;
     if length > body.len() {
@@ -335,7 +337,7 @@ pub(crate) fn put_clocks(body: &mut BytesMut, report: Option<ClockReport>) {
     body.put_u8(report.leads.into());
 }
 
-/// `None` if there is nothing, or in a way that only later versions know.
+/// `None` if the section is absent, or in a format of a later version.
 pub(crate) fn take_clocks(body: &mut Bytes) -> Result<Option<ClockReport>, FrameError> {
     if body.first() != Some(&CLOCKS) {
         return Ok(None);
@@ -406,7 +408,7 @@ pub(crate) fn put_proofs(body: &mut BytesMut, proofs: &[u8]) {
     }
 }
 
-/// What else a node tells.
+/// Takes the rest of the body, and returns its proofs section, if any.
 pub(crate) fn take_proofs(body: &mut Bytes) -> Bytes {
     let told = core::mem::take(body);
     if told.first() == Some(&PROOFS) {

@@ -58,7 +58,7 @@ pub fn fuzz_frames_samples() -> Vec<Vec<u8>> {
         .to_vec()
 }
 
-/// Reads items until something is wrong or nothing is left.
+/// Reads items until an error or the end of the input.
 fn read(data: &[u8]) {
     let mut reader = ItemReader::new(data);
     loop {

@@ -1,5 +1,5 @@
-//! The links that other nodes dialled. The Raft thread polls them between its turns, so a message
-//! reaches its core, and an outcome its socket, without waking another thread.
+//! The links that other nodes dialled. The Raft thread polls them between its iterations, so a
+//! message reaches its core, and an outcome its socket, without waking another thread.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Asking a running cluster to be taken in.
+//! Requests to join a running cluster.
 //!
-//! A node that isn't a member has no cluster id yet, so it can't say hello. It asks instead: one
-//! question on a connection of its own, one answer, with the cluster's id and its address book.
+//! A node that is not a member has no cluster id yet, so it cannot send a hello. It sends one
+//! request on a dedicated connection instead, and the response carries the cluster's id and address
+//! book.
 
 use core::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::transport::frame::{
 };
 use crate::transport::peers::{Asked, Transport};
 
-/// How long one member may take to answer: a change of members needs a round of replication.
+/// The timeout for one member's response. A membership change needs a round of replication.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 const JOIN: u8 = 1;
@@ -34,22 +35,22 @@ const DONE: u8 = 0;
 const NOT_LEADER: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// What a member answered.
+/// A member's response.
 #[derive(Debug)]
 pub(crate) enum Joined {
-    /// It is done. `level` is the cluster's feature level.
+    /// The request succeeded. `level` is the cluster's feature level.
     Done {
         cluster: u64,
         book: Book,
         level: u32,
     },
-    /// Ask there, if an address is given.
+    /// A redirect to the leader, if its address is known.
     NotLeader { address: Option<String> },
-    /// It won't be done like this.
+    /// The request was refused.
     Refused { reason: String },
 }
 
-/// Asks one member to take this node in as a learner.
+/// Asks one member to add this node as a learner.
 pub(crate) async fn join(
     tls: Option<&Tls>,
     member: &str,
@@ -62,7 +63,7 @@ pub(crate) async fn join(
     ask(tls, member, 0, JOIN, node, own, advertised).await
 }
 
-/// Asks one member to give this node a vote.
+/// Asks one member to promote this node to voter.
 pub(crate) async fn promote(
     tls: Option<&Tls>,
     member: &str,
@@ -72,7 +73,8 @@ pub(crate) async fn promote(
     ask(tls, member, cluster, PROMOTE, node, "", None).await
 }
 
-/// Asks one member to forget what this node promised: to take it out, and in again as a learner.
+/// Asks one member to remove this node and add it again as a learner, which voids its earlier votes
+/// and acknowledgements.
 pub(crate) async fn replace(
     tls: Option<&Tls>,
     member: &str,
@@ -83,7 +85,7 @@ pub(crate) async fn replace(
     ask(tls, member, cluster, REPLACE, node, own, None).await
 }
 
-/// Tells one member in which zone this node is.
+/// Reports this node's zone to one member.
 pub(crate) async fn declare_home(
     tls: Option<&Tls>,
     member: &str,
@@ -149,7 +151,7 @@ pub(crate) fn decode_answer(mut body: Bytes) -> Result<Joined, FrameError> {
     })
 }
 
-/// Does what another node asks for, and says how it went.
+/// Serves another node's request, and sends the response.
 pub(crate) async fn answer_ask(
     transport: &Transport,
     mut body: Bytes,

@@ -1,4 +1,4 @@
-//! A node's connection to one other node: dialled, kept, and dialled again.
+//! The outbound connection to one peer, with reconnection.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -30,13 +30,13 @@ use crate::transport::outbox::Outbox;
 use crate::transport::peers::Transport;
 use crate::transport::reply::{ReplyBatch, ReplySender};
 
-/// The first pause after a failed attempt to connect; it doubles from there.
+/// The initial backoff after a failed attempt to connect; it doubles.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 
-/// The longest pause: a node that comes back is found again within this time.
+/// The maximum backoff: a node that returns is reconnected within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How long connecting, and the exchange of hellos, may each take.
+/// The timeout for connecting, and again for the exchange of hellos.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long bytes may stay unacknowledged before a connection counts as dead.
@@ -55,7 +55,7 @@ struct Forwards {
     waiting: HashMap<u64, ReplySender<Outcome>>,
 }
 
-/// The way to one other node.
+/// The handle to one peer's connection.
 #[derive(Debug)]
 pub(crate) struct Link {
     peer: NodeId,
@@ -63,7 +63,7 @@ pub(crate) struct Link {
     forwards: Mutex<Forwards>,
 }
 
-/// A link that is wanted. Dropping it ends the link's task and connection.
+/// The owner of a link. Dropping it ends the link's task and connection.
 #[derive(Debug)]
 pub(crate) struct WantedLink {
     pub(crate) link: Arc<Link>,
@@ -71,7 +71,7 @@ pub(crate) struct WantedLink {
 }
 
 impl Link {
-    /// Makes the link and starts dialling.
+    /// Creates the link and starts dialling.
     pub(crate) fn start(transport: &Transport, peer: NodeId) -> WantedLink {
         let (stop, stopped) = oneshot::channel();
         let link = Arc::new(Self {
@@ -97,7 +97,7 @@ impl Link {
         WantedLink { link, _stop: stop }
     }
 
-    /// Has the other node execute commands. Waits for the outcome until `given_up` is ready.
+    /// Forwards commands to the peer. Waits for the outcome until `given_up` is ready.
     pub(crate) async fn forward(
         &self,
         group: GroupId,
@@ -144,7 +144,7 @@ impl Link {
         }
     }
 
-    /// The connection is gone: what was not sent did not happen, the rest may have.
+    /// Handles a lost connection: unsent writes were not executed, and the others may have been.
     fn disconnected(&self) {
         let mut replies = ReplyBatch::new();
         for id in self.outbox.close() {
@@ -159,15 +159,15 @@ impl Link {
     }
 }
 
-/// Keeps dialling one node, and says so only when something changes.
+/// Keeps dialling one node, and logs only changes of its state.
 struct Dialler {
     transport: Transport,
     link: Arc<Link>,
     prng: Prng,
     backoff: Backoff,
-    /// Since when it is away, if it is.
+    /// Since when the peer has been unreachable, if it is.
     away: Option<Instant>,
-    /// The trouble that was told since there was a connection.
+    /// The failure that was logged since the last connection.
     told: Option<String>,
     attempt: Attempt,
 }
@@ -187,7 +187,7 @@ impl Dialler {
         }
     }
 
-    /// The next pause: doubled each time, with jitter so that nodes don't dial in step.
+    /// The next backoff: exponential, with jitter so that nodes do not dial in lockstep.
     fn pause(&mut self) -> Duration {
         let backoff = self.backoff.advance();
         self.prng.duration(backoff / 2..backoff)
@@ -248,8 +248,8 @@ impl Dialler {
         Ok((reader, writer, socket))
     }
 
-    /// One line when the node stays away, one more when it comes back and one of the two refuses the
-    /// other, and silence while nothing changes.
+    /// Logs once when the peer stays unreachable, and once more if it returns and either node
+    /// refuses the other. Repeated failures are not logged.
     fn failed(&mut self, error: &FrameError, address: &str) {
         let (peer, owner) = (self.link.peer, self.transport.owner());
         self.transport.contacted(peer, Some(error));
@@ -274,16 +274,16 @@ fn absent(why: &'static str) -> FrameError {
     FrameError::Io(io::Error::new(io::ErrorKind::NotConnected, why))
 }
 
-/// With the socket itself, where nothing is encrypted.
+/// The halves of a connection, and the raw socket if it is not encrypted.
 type Halves = (ItemReader<ReadHalf>, WriteHalf, Option<std::net::TcpStream>);
 
-/// Small messages leave at once, and a peer that vanished is noticed.
+/// Configures a socket to send small messages at once and to detect dead peers.
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     socket2::SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT))
 }
 
-/// Reads what comes back on a dialled connection: outcomes and address books.
+/// Reads the responses on a dialled connection: outcomes and address books.
 async fn read_outcomes(
     mut reader: ItemReader<ReadHalf>,
     link: &Link,
@@ -317,7 +317,7 @@ async fn read_outcomes(
     error
 }
 
-/// Writes what the outbox gets, as much as there is with each system call.
+/// Writes the outbox's items, as many as possible per system call.
 pub(crate) async fn write_items<W: AsyncWrite + Unpin>(
     mut writer: W,
     outbox: &Outbox,
@@ -359,7 +359,7 @@ async fn write_all<W: AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// Takes a forwarded write apart.
+/// Decodes a forwarded write.
 pub(crate) fn decode_forward(mut body: Bytes) -> Result<(u64, GroupId, Batch), FrameError> {
     let id = take_u64(&mut body)?;
     let group = GroupId::new(take_u64(&mut body)?);

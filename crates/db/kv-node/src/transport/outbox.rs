@@ -16,24 +16,24 @@ use tokio::sync::Notify;
 
 use crate::transport::frame::encode_outcome;
 
-/// A longer queue is left to the task: to copy it would hold up the Raft thread.
+/// A longer queue is left to the task: copying it would stall the Raft thread.
 const SHORT_BYTES_MAX: usize = 128 << 10;
 
-/// An item and what may happen to it.
+/// A queued item and its drop policy.
 #[derive(Debug)]
 struct Waiting {
     bytes: Bytes,
     class: Class,
 }
 
-/// How much an item matters.
+/// An item's policy when the queue is full.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Class {
-    /// Dropped for a newer one when there is no room: Raft sends it again.
+    /// Dropped in favour of a newer one: Raft retransmits it.
     Replaceable,
-    /// A forwarded write with its number: refused when there is no room.
+    /// A forwarded write with its id: refused.
     Forward(u64),
-    /// Everything else, which is small or bounded by the other side.
+    /// Always queued: everything else, which is small or bounded by the peer.
     Kept,
 }
 
@@ -42,11 +42,11 @@ struct Queue {
     items: VecDeque<Waiting>,
     bytes: usize,
     open: bool,
-    /// The connection's socket, which doesn't block, unless what goes there has to be encrypted.
+    /// The connection's non-blocking socket; `None` if the connection is encrypted.
     socket: Option<TcpStream>,
     /// The task has written all that it took, and waits to be woken.
     is_idle: bool,
-    /// Items dropped since the last look, for the metrics.
+    /// Items dropped since the last measurement, for the metrics.
     dropped: u64,
 }
 
@@ -89,7 +89,7 @@ impl Drop for Flush<'_> {
     }
 }
 
-/// A bounded queue to one connection. Closed until a connection is there.
+/// A bounded queue to one connection. It is closed while disconnected.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     queue: Mutex<Queue>,
@@ -106,13 +106,13 @@ impl Outbox {
         }
     }
 
-    /// A connection is there: take items from now on.
+    /// Starts accepting items for a new connection.
     pub(crate) fn open(&self, socket: Option<TcpStream>) {
         let mut queue = self.queue.lock();
         (queue.open, queue.socket) = (true, socket);
     }
 
-    /// The connection is gone. Returns the forwards that were certainly not sent.
+    /// Closes the queue after a disconnect. Returns the forwards that were certainly not sent.
     pub(crate) fn close(&self) -> Vec<u64> {
         let queue = mem::take(&mut *self.queue.lock());
         self.wake.notify_one();
@@ -123,7 +123,7 @@ impl Outbox {
         forwards.collect()
     }
 
-    /// Raft messages: the oldest make room for them.
+    /// Queues Raft messages, dropping the oldest to make room.
     pub(crate) fn push_raft(&self, bytes: Bytes) {
         let mut queue = self.queue.lock();
         if !queue.open {
@@ -144,7 +144,7 @@ impl Outbox {
         self.flush(queue);
     }
 
-    /// Queues a forwarded write, which leaves with the next flush. `None` if it was not taken.
+    /// Queues a forwarded write, which is sent with the next flush. `None` if it was refused.
     #[must_use]
     pub(crate) fn push_forward(&self, id: u64, bytes: Bytes) -> Option<Flush<'_>> {
         let mut queue = self.queue.lock();
@@ -156,7 +156,7 @@ impl Outbox {
         Some(Flush(self))
     }
 
-    /// Something small that must arrive if the connection lasts.
+    /// Queues a small item that must arrive if the connection lasts.
     pub(crate) fn push_kept(&self, bytes: Bytes) {
         let mut queue = self.queue.lock();
         if queue.open {
@@ -180,7 +180,8 @@ impl Outbox {
         }
     }
 
-    /// Waits for items and takes them all, when those before are written; false when the outbox was closed.
+    /// Waits for items and takes them all. Call it once the previous ones are written. Returns
+    /// false if the outbox is closed.
     pub(crate) async fn take(&self, into: &mut VecDeque<Bytes>) -> bool {
         loop {
             {
@@ -199,7 +200,7 @@ impl Outbox {
         }
     }
 
-    /// Bytes that wait, and items dropped since the last call.
+    /// The queued bytes, and the items dropped since the last call.
     pub(crate) fn measure(&self) -> (usize, u64) {
         let mut queue = self.queue.lock();
         (queue.bytes, mem::take(&mut queue.dropped))

@@ -1,4 +1,4 @@
-//! All other nodes, as this node knows them.
+//! The transport's state: the links to all peers, their addresses and their liveness.
 
 use core::future::Future;
 use core::pin::Pin;
@@ -40,20 +40,20 @@ const LOST_DATA: &str = "has lost its data";
 /// A peer counts as down after this much silence. It sends its clocks every second.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
-/// What another node, not necessarily a member yet, may ask for.
+/// A request from another node, which may not be a member yet.
 #[derive(Clone, Debug)]
 pub(crate) enum Asked {
-    /// To become a learner.
+    /// To join as a learner.
     Join { node: NodeId, address: Box<str> },
-    /// To be given a vote.
+    /// To be promoted to voter.
     Promote { node: NodeId },
-    /// To become a learner instead of what it was: it can't read what it promised.
+    /// To rejoin as a learner, because its Raft state is unreadable.
     Replace { node: NodeId, address: Box<str> },
-    /// To be known to be in a zone.
+    /// To register its zone.
     Home { node: NodeId, zone: Zone },
 }
 
-/// The node behind a transport.
+/// The node that owns a transport.
 pub(crate) trait Owner: Send + Sync {
     /// Raft messages arrived. False if they were dropped.
     fn receive(&self, received: Received) -> bool;
@@ -63,13 +63,13 @@ pub(crate) trait Owner: Send + Sync {
     fn submit(&self, submission: Submission);
     /// This node's feature levels.
     fn features(&self) -> &Features;
-    /// What this node's clocks show.
+    /// This node's clock report.
     fn clocks(&self) -> Option<ClockReport>;
-    /// What another node's clocks show, if it told.
+    /// Records a peer's clock report, if it sent one.
     fn heard_clocks(&self, from: NodeId, report: Option<ClockReport>);
     /// A peer's heartbeat has a report section.
     fn heard_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError>;
-    /// A node can't be reached (any more).
+    /// A peer is unreachable.
     fn unreachable(&self, peer: NodeId);
     /// Whether the node is shutting down, perhaps together with all others.
     fn is_ending(&self) -> bool;
@@ -80,7 +80,7 @@ pub(crate) trait Owner: Send + Sync {
         reader: &'a mut ItemReader<ReadHalf>,
         writer: WriteHalf,
     ) -> Boxed<'a, Result<(), FrameError>>;
-    /// Another node asks for something.
+    /// Handles another node's request.
     fn asked(
         &self,
         asked: Asked,
@@ -98,7 +98,7 @@ struct Inner {
     /// When each connected peer was last heard.
     heard: Mutex<BTreeMap<NodeId, Instant>>,
     links: RwLock<BTreeMap<NodeId, WantedLink>>,
-    /// Set when all tasks are to end.
+    /// Set when all tasks must stop.
     closed: watch::Sender<bool>,
     owner: Arc<dyn Owner>,
     runtime: runtime::Handle,
@@ -118,7 +118,7 @@ pub(crate) struct Transport {
     inner: Arc<Inner>,
 }
 
-/// A [`Transport`] that may be gone.
+/// A weak reference to a [`Transport`].
 #[derive(Debug)]
 pub(crate) struct WeakTransport {
     inner: Weak<Inner>,
@@ -132,7 +132,7 @@ impl WeakTransport {
     }
 }
 
-/// What a transport is made of.
+/// The parts that a transport is built from.
 pub(crate) struct Parts {
     pub(crate) identity: Identity,
     pub(crate) tls: Option<Tls>,
@@ -144,7 +144,7 @@ pub(crate) struct Parts {
 }
 
 impl Transport {
-    /// Makes the transport; connections are made when there is something to send.
+    /// Creates the transport; connections are opened when there is something to send.
     pub(crate) fn new(parts: Parts, runtime: runtime::Handle) -> Self {
         let Parts {
             identity,
@@ -236,7 +236,7 @@ impl Transport {
         }
     }
 
-    /// Has another node execute commands.
+    /// Forwards commands to another node.
     pub(crate) async fn forward(
         &self,
         to: NodeId,
@@ -262,7 +262,7 @@ impl Transport {
         Some(Arc::clone(&wanted.link))
     }
 
-    /// Connects to these nodes from now on, and to no others.
+    /// Sets the peers to connect to, and disconnects from all others.
     pub(crate) fn set_members(&self, members: &BTreeSet<NodeId>) {
         self.forget_others(members);
         let met = members.iter().filter(|node| self.knows_store(**node));
@@ -353,12 +353,12 @@ impl Transport {
         }
     }
 
-    /// Whether a member was met with a data directory, which it must keep.
+    /// Whether a member's data directory id is recorded, after which it must not change.
     pub(crate) fn knows_store(&self, node: NodeId) -> bool {
         self.store_of(node).is_some()
     }
 
-    /// The number of that directory.
+    /// That directory id.
     pub(crate) fn store_of(&self, node: NodeId) -> Option<u64> {
         self.inner.stores.lock().of(node)
     }
@@ -369,7 +369,7 @@ impl Transport {
         self.inner.links.write().clear();
     }
 
-    /// States where a node is, and tells the others if that is news.
+    /// Sets a node's address, and gossips it if it changed.
     pub(crate) fn learn(&self, node: NodeId, address: &str) {
         let changed = self.inner.book.lock().set(node, address, clock::wall_ms());
         if changed {
@@ -434,7 +434,7 @@ impl Transport {
         is_encrypted || self.address(node).is_some_and(is_here)
     }
 
-    /// Learns from a node's book, and from what follows it.
+    /// Merges a peer's address book, and handles the sections after it.
     pub(crate) fn take_book(&self, from: NodeId, body: &mut Bytes) -> Result<(), FrameError> {
         let (book, clocks) = (Book::decode(body)?, take_clocks(body)?);
         let heard = self.owner().features().heard(from, take_levels(body)?);
@@ -478,7 +478,7 @@ impl Transport {
         item.finish()
     }
 
-    /// Checks the first item of a connection. Returns who is there.
+    /// Checks the first item of a connection. Returns the peer's identity.
     pub(crate) fn check_hello(
         &self,
         kind: Kind,
@@ -528,7 +528,7 @@ impl Transport {
         Ok(from)
     }
 
-    /// Why a node with this data directory isn't talked to.
+    /// Checks a peer's data directory id. Returns the reason to refuse the peer, if any.
     fn meet(&self, from: NodeId, store: u64) -> Option<String> {
         let met = self.inner.stores.lock().meet(from, store);
         match met {
@@ -546,7 +546,7 @@ impl Transport {
         }
     }
 
-    /// Bytes that wait to be sent, and items dropped, per node.
+    /// The queued bytes and dropped items of each peer.
     pub(crate) fn measure(&self) -> Vec<(NodeId, usize, u64)> {
         let links = self.inner.links.read();
         let measured = links.iter().map(|(node, wanted)| {

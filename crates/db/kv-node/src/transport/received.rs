@@ -10,6 +10,6 @@ pub(crate) struct Received {
     pub(crate) messages: Vec<(GroupId, Message)>,
     pub(crate) read_leases: Vec<(GroupId, ReadLeaseMessage)>,
     pub(crate) heartbeat: Option<NodeHeartbeat>,
-    /// What they count against the bound.
+    /// Their size, which counts against the inbox's limit.
     pub(crate) bytes: usize,
 }

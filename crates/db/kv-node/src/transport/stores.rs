@@ -1,11 +1,10 @@
 //! The id of each member's data directory, recorded at first contact.
 //!
-//! A node that lost its directory has forgotten what it promised: its votes, and the writes that
-//! count on it. If it came back as if nothing had happened, a majority could be made of it and of a
-//! node that lags behind, and acknowledged writes would be gone. So every directory has a random
-//! number (in `IDENTITY`), nodes tell it when they connect, and a member whose number is another
-//! one is refused until it is removed from the cluster. After that it may join again: what it has
-//! forgotten doesn't count any more.
+//! A node that lost its directory has lost its votes and the writes that it acknowledged. If it
+//! rejoined unnoticed, it could form a majority with a lagging node, and acknowledged writes would
+//! be lost. So every directory has a random id (in `IDENTITY`), which nodes send when they connect.
+//! A member whose id has changed is refused until it is removed from the cluster. It may then join
+//! again, since its lost state no longer counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,7 +17,7 @@ use crate::error::StartError;
 /// The first line: the file's format.
 const HEADER: &str = "kontiki 1";
 
-/// The directories of other members, by their numbers.
+/// The directory ids of the other members.
 #[derive(Debug)]
 pub(crate) struct Stores {
     file: PathBuf,
@@ -28,12 +27,12 @@ pub(crate) struct Stores {
     replaced: BTreeSet<NodeId>,
 }
 
-/// Why a node isn't talked to.
+/// Why a peer is refused.
 #[derive(Debug)]
 pub(crate) enum StoreError {
-    /// It has another directory than before.
+    /// Its directory id has changed.
     Replaced,
-    /// The number of its directory can't be kept.
+    /// Its directory id could not be saved.
     Unsaved(io::Error),
 }
 
@@ -75,7 +74,7 @@ impl Stores {
         })
     }
 
-    /// A node says which directory it has.
+    /// Checks and records the directory id that a peer presents.
     pub(crate) fn meet(&mut self, node: NodeId, store: u64) -> Result<(), StoreError> {
         self.replaced.remove(&node);
         match self.known.get(&node) {
@@ -97,7 +96,8 @@ impl Stores {
         }
     }
 
-    /// The members are others: who left may come back with any directory. True if that must be saved.
+    /// Updates the members; a removed node may return with any directory. Returns true if the file
+    /// must be saved.
     pub(crate) fn set_members(&mut self, members: &BTreeSet<NodeId>) -> bool {
         let before = self.known.len();
         self.members.clone_from(members);
@@ -110,12 +110,12 @@ impl Stores {
         self.replaced.contains(&node) && self.known.contains_key(&node)
     }
 
-    /// The directories of all other members that this node has met.
+    /// The directory ids of all other members that this node has met.
     pub(crate) fn all(&self) -> Vec<u64> {
         self.known.values().copied().collect()
     }
 
-    /// This member's directory, if it is known.
+    /// A member's directory id, if it is known.
     pub(crate) fn of(&self, node: NodeId) -> Option<u64> {
         self.known.get(&node).copied()
     }

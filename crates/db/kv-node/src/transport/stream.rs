@@ -13,7 +13,7 @@ use crate::transport::frame::{
 use crate::transport::link::prepare;
 use crate::transport::peers::Transport;
 
-/// Opens a connection of its own to another node, with a first item that isn't only a hello.
+/// Opens a dedicated connection to a peer. The first item carries a request besides the hello.
 pub(crate) async fn open(
     transport: &Transport,
     node: NodeId,

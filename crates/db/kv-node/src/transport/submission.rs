@@ -21,12 +21,12 @@ pub(crate) struct Submission {
     pub(crate) responder: Responder,
 }
 
-/// Where the outcome goes.
+/// The recipient of an outcome.
 #[derive(Debug)]
 pub(crate) enum Responder {
     /// A local frontend.
     Local { answer: ReplySender<LocalOutcome> },
-    /// Another node, which forwarded the commands over this connection under this number.
+    /// A peer, which forwarded the commands over this connection with this id.
     Remote { connection: Arc<Outbox>, id: u64 },
 }
 
@@ -39,7 +39,7 @@ impl Responder {
         }
     }
 
-    /// Tells that another node leads: the commands were certainly not executed.
+    /// Replies that this node is not the leader: the commands were not executed.
     pub(crate) fn not_leader(self, error: ExecuteError, batch: Batch) {
         match self {
             Self::Local { answer } => answer.send(Err((error, batch))),

@@ -32,7 +32,7 @@ impl Witnesses {
         }
     }
 
-    /// A peer by which this node has lost its data.
+    /// A peer that reports that this node has lost its data.
     pub(super) fn of_lost_data(&self) -> Option<NodeId> {
         let mut verdicts = self.0.iter();
         verdicts.find_map(|(peer, it)| (*it == Contact::LostData).then_some(*peer))

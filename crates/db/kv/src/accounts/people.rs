@@ -28,20 +28,21 @@ pub const ACCESS_LIFE: Duration = Duration::from_secs(15 * 60);
 /// See [`ACCESS_LIFE`].
 pub const SESSION_LIFE: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// A refresh token that was used can be used again for so long: the answer may have been lost.
+/// The grace period in which a used refresh token is accepted again: the response may have been
+/// lost.
 const SPENT_LIFE: Duration = Duration::from_secs(60);
 
-/// An answer to [`People::who`] is given again for so long without asking the store.
+/// How long a result of [`People::who`] is cached.
 const TRUST: Duration = Duration::from_millis(500);
 const TRUSTED_MAX: usize = 100_000;
 
-/// Attempts at a change that others get in the way of.
+/// The maximum number of attempts under contention.
 const ATTEMPTS: usize = 16;
 
-/// The people of one service: who they are, and who is signed in.
+/// The accounts and sessions of one service.
 ///
-/// They are kept in the service's own store, under `accounts/KIND/`, and share nothing with the people of other
-/// kinds, nor with the users of the database. Cheap to clone.
+/// They are stored in the service's own store, under `accounts/KIND/`, separately from accounts of
+/// other kinds and from the users of the database. Cheap to clone.
 ///
 /// ```no_run
 /// # use kv::accounts::{People, PeopleError};
@@ -51,17 +52,17 @@ const ATTEMPTS: usize = 16;
 /// people.create("Ann", "correct horse", &["seller"]).await?;
 ///
 /// let session = people.sign_in("ann", "correct horse").await?;
-/// // With every request: whose is it? This is quick enough for that.
+/// // Identify the caller. This is fast enough for every request.
 /// let person = people.who(&session.access_token).await?;
 /// assert_eq!((&*person.name, person.has_role("seller")), ("Ann", true));
-/// // When `session.expires_in` is over, or somewhat before.
+/// // Shortly before `session.expires_in` has elapsed, or after.
 /// let session = people.refresh(&session.refresh_token).await?;
 /// people.sign_out(&session.access_token).await?;
 /// # Ok(()) }
 /// ```
 ///
-/// * Names are the same whatever their case and however their accents were typed; they are shown as given.
-/// * A changed password, changed roles and a removed person count everywhere within half a second.
+/// * Names are case-insensitive and Unicode-normalized, and are displayed as given.
+/// * Changes of passwords and roles, and removals, take effect everywhere within half a second.
 /// * Passwords are checked on dedicated threads. Failed attempts are throttled progressively,
 ///   without slowing other clients. A service that knows a request's source passes it to
 ///   [`Self::sign_in_from`].
@@ -73,7 +74,7 @@ pub struct People {
     trusted: Arc<Mutex<Trusted>>,
 }
 
-/// Whose an access token was a moment ago, by its digest.
+/// Cached owners of access tokens, by token digest.
 type Trusted = HashMap<[u8; 32], (Instant, Person)>;
 
 /// An account.
@@ -139,7 +140,7 @@ impl Person {
     }
 }
 
-/// Without the tokens.
+/// Omits the tokens.
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session")
@@ -484,7 +485,7 @@ impl People {
         Ok(Some(Entry { account, version }))
     }
 
-    /// Tokens for a session, and what writes them down.
+    /// Creates a session's tokens, and the transaction that stores them.
     fn tokens(&self, session: [u8; 16], owner: &str, account: &Account) -> (Session, Txn) {
         let token = |use_| Token {
             use_,
@@ -541,12 +542,12 @@ fn known(token: &Token, stamp: accounts::people::Stamp) -> Known {
     Known { digest, stamp }
 }
 
-/// Whether this is what was kept of a token, and the password is still the same.
+/// Whether this is the token's stored record, and the password is unchanged.
 fn is_of(found: &Found, token: &Token, stamp: accounts::people::Stamp) -> bool {
     Known::decode(&found.value) == Some(known(token, stamp))
 }
 
-/// The digest of a password, which is the same however its accents were typed.
+/// The digest of a Unicode-normalized password.
 fn digest_of(password: &str) -> Result<accounts::password::Digest, PeopleError> {
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
         return Err(PeopleError::Password);

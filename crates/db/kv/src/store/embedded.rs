@@ -20,12 +20,12 @@ use crate::node::{ExecuteError, Handle, Node, ReadError};
 use crate::store::remote::refused;
 use crate::store::{Conflict, Done, Expected, Found, List, StoreError, Txn, txn};
 
-/// How long an operation may try, and the pauses between two attempts.
+/// The timeout of an operation's retries, and the bounds of their backoff.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// Entries read at a time: a list blocks writes for so long.
+/// Entries per page. A listing blocks writes while it reads one.
 const PAGE_ENTRIES: usize = 1_000;
 
 /// A store, whose clones share the node.
@@ -36,7 +36,7 @@ pub(crate) struct Embedded {
     fence: Option<(Bytes, u64)>,
 }
 
-/// A running node and the way to end it.
+/// A running node, and the means to stop it.
 #[derive(Debug)]
 struct Running {
     /// None once it was closed.
@@ -225,14 +225,14 @@ impl Embedded {
         failure.map_or(Ok(()), Err)
     }
 
-    /// The node, for one call: who keeps it keeps [`Self::close`] from ending.
+    /// A handle to the node, for one call: holding it blocks [`Self::close`].
     pub(crate) fn handle(&self) -> Result<Handle, StoreError> {
         let running = self.node.running.lock();
         let (_, handle) = running.as_ref().ok_or(StoreError::Closed)?;
         Ok(handle.clone())
     }
 
-    /// Why the node can't go on, if it can't.
+    /// The node's fatal error, if any.
     fn failure(&self) -> Option<StoreError> {
         let reason = self.node.failed.borrow().clone()?;
         Some(StoreError::Failed { reason })
@@ -324,7 +324,7 @@ impl Embedded {
     }
 }
 
-/// What the state machine would not take.
+/// Rejects keys and values that the state machine would refuse.
 fn check(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     let what = if key.is_empty() {
         "the key is empty".to_owned()
@@ -340,7 +340,7 @@ fn check(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     Err(StoreError::Invalid { what: what.into() })
 }
 
-/// A reply that the command can't have.
+/// The error for a reply that does not match its command.
 fn unexpected(reply: &Reply) -> StoreError {
     let reason = match reply {
         Reply::Error(error) => error.to_string(),

@@ -21,7 +21,7 @@ pub enum StoreError {
     /// The request is invalid, such as an empty key or an oversized value. Nothing was changed.
     #[error("{what}")]
     Invalid {
-        /// What is wrong.
+        /// The reason.
         what: Box<str>,
     },
     /// The fencing token is stale; see [`crate::store::Store::fenced`]. Nothing was changed.
@@ -47,7 +47,7 @@ pub enum StoreError {
     /// safe.
     #[error("the store failed: {reason}")]
     Failed {
-        /// Why.
+        /// The cause.
         reason: Arc<str>,
     },
     /// The store was closed. Nothing was changed.

@@ -18,7 +18,7 @@ pub enum Location {
     Cluster(Vec<String>),
 }
 
-/// A text that is no location.
+/// An invalid location.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum LocationError {
     /// The text is empty.
@@ -58,7 +58,7 @@ impl FromStr for Location {
     }
 }
 
-/// The form that [`FromStr`] reads, but for a directory whose name is not Unicode.
+/// The form that [`FromStr`] parses, except for a directory whose name is not Unicode.
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -148,7 +148,7 @@ fn committed<T>(outcome: Outcome<T>) -> Result<T, StoreError> {
     }
 }
 
-/// A call that certainly changed nothing.
+/// Converts the error of a call that certainly changed nothing.
 pub(super) fn refused(failed: Failed) -> StoreError {
     let is_fenced = failed.is_fenced();
     let what = failed.message;

@@ -26,7 +26,7 @@ use crate::store::{Found, StoreError};
 #[derive(Clone, Debug, Default)]
 pub struct Txn {
     pub(super) request: pb::TxnRequest,
-    /// Operations go into the list for the case that a condition doesn't hold.
+    /// Whether further operations go into the branch that runs if a condition fails.
     otherwise: bool,
 }
 
@@ -35,11 +35,11 @@ pub struct Txn {
 pub struct Done {
     /// Whether all conditions held. If not, the operations after [`Txn::otherwise`] ran.
     pub succeeded: bool,
-    /// One for each operation that was done, in order.
+    /// One result for each operation that ran, in order.
     pub answers: Vec<Answer>,
 }
 
-/// The answer to one operation.
+/// The result of one operation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     /// A put: the key's new version.
@@ -48,7 +48,7 @@ pub enum Answer {
     Got(Option<Found>),
     /// A delete: whether the key existed.
     Deleted(bool),
-    /// An append: the length of the value now.
+    /// An append: the value's new length.
     Length(u64),
     /// An increment: the sum.
     Sum(i64),
@@ -59,7 +59,7 @@ pub enum Answer {
 }
 
 impl Txn {
-    /// A transaction that does nothing yet.
+    /// An empty transaction.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -74,7 +74,7 @@ impl Txn {
         self
     }
 
-    /// The transaction under a name.
+    /// Sets the transaction's idempotency key.
     pub(super) fn named(mut self, name: &[u8]) -> Self {
         self.request.once = Some(pb::Once {
             session: Bytes::copy_from_slice(name),
@@ -158,7 +158,7 @@ impl Txn {
         }))
     }
 
-    /// Adds to the end of a value.
+    /// Appends to a value.
     #[must_use]
     pub fn append(self, key: &[u8], value: &[u8]) -> Self {
         self.operation(Operation::Append(pb::AppendRequest {
@@ -169,7 +169,7 @@ impl Txn {
         }))
     }
 
-    /// Adds to a whole number.
+    /// Increments an integer.
     #[must_use]
     pub fn increment(self, key: &[u8], by: i64) -> Self {
         self.operation(Operation::Increment(pb::IncrementRequest {
@@ -210,7 +210,7 @@ impl Txn {
     }
 }
 
-/// The answers as the store gives them.
+/// Converts a response into the store's result type.
 pub(super) fn done(response: pb::TxnResponse) -> Result<Done, StoreError> {
     let answers = response.results.into_iter().map(|result| {
         Ok(match result.result {

@@ -12,19 +12,19 @@ use crate::error::ReadError;
 use crate::node::handle::ReplicaHandle;
 use crate::node::staleness::{DEMAND_SPAN, PROOF_WAIT, QUESTIONS_MAX, SETTLE_PAUSE, pause_for};
 
-/// What keeps a node's knowledge fresh as long as it runs.
+/// The task that refreshes a node's proof for as long as the node runs.
 pub(crate) async fn keep_fresh(handle: ReplicaHandle) {
     tokio::join!(settle(&handle), keep_asking(&handle));
 }
 
-/// Finds out who the users are as soon as there is a leader to ask, so that the first clients needn't wait for it.
+/// Confirms the users as soon as there is a leader, so that the first clients need not wait.
 async fn settle(handle: &ReplicaHandle) {
     while !handle.users_are_fresh().await {
         sleep(SETTLE_PAUSE).await;
     }
 }
 
-/// Asks the leader again and again while bounded reads come.
+/// Requests read indexes periodically while bounded reads arrive.
 async fn keep_asking(handle: &ReplicaHandle) {
     let staleness = &handle.replica.staleness;
     let mut questions = JoinSet::new();
@@ -75,7 +75,7 @@ impl ReplicaHandle {
         is_proven
     }
 
-    /// Whether what is applied here is certainly at most so old. Keeps it so while it is asked for.
+    /// Whether the applied state is provably within the bound. Keeps it so while calls continue.
     pub(crate) fn is_fresh(&self, bound: Duration) -> bool {
         if self.try_read().is_some() {
             return true;
@@ -86,12 +86,12 @@ impl ReplicaHandle {
         proof.is_some_and(|proof| proof.allows(clock::now(), bound))
     }
 
-    /// Waits until [`Self::view`] is as fresh as a read needs that was just asked for. It is
-    /// linearizable then.
+    /// Waits until [`Self::view`] is fresh enough for a read that has just arrived. It is then
+    /// linearizable.
     ///
     /// # Errors
     ///
-    /// [`ReadError::TooOld`] when the leader can't be asked in time.
+    /// [`ReadError::TooOld`] when the leader does not answer in time.
     pub(crate) async fn wait_for_proof(&self, bound: Duration) -> Result<(), ReadError> {
         let backoff = bound.clamp(PROOF_WAIT, self.node().config.read_timeout.max(PROOF_WAIT));
         match timeout(backoff, self.read_barrier()).await {

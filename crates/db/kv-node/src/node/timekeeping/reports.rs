@@ -11,14 +11,13 @@ use crate::node::handle::ReplicaHandle;
 use crate::node::timekeeping::describe_error;
 
 impl ReplicaHandle {
-    /// The count of the cluster's time, which everything that ends by itself goes by: see
-    /// [`kv_core::time`]. It may be a little ahead of what is applied, and behind the leader's by the
-    /// delay of a message.
+    /// Cluster time, which governs all expiry: see [`kv_core::time`]. It may be slightly ahead of
+    /// the applied state, and behind the leader's by one message delay.
     pub(crate) fn now_ms(&self) -> u64 {
         self.replica.time.now_ms()
     }
 
-    /// By how many ms the time of day of each node is ahead of the cluster's. Only the home group
+    /// Each node's wall clock offset from the cluster's, in milliseconds. Only the home group
     /// publishes the time that this needs.
     pub(crate) fn clock_errors(&self) -> BTreeMap<NodeId, i64> {
         let membership = self.replica.published.snapshot().membership;
@@ -26,7 +25,7 @@ impl ReplicaHandle {
     }
 }
 
-/// Tells the others what this node's clocks show, again and again, and the log whose are wrong.
+/// Periodically sends this node's clock readings to its peers, and logs the clocks that are wrong.
 pub(crate) async fn tell_time(handle: ReplicaHandle) {
     let own = handle.replica.time.node;
     let (mut suspects, mut astray) = (BTreeSet::new(), BTreeSet::new());

@@ -16,7 +16,7 @@ use tokio::net::unix::pipe::Receiver;
 pub(super) struct Timer {
     /// It reads like a pipe, and `AsyncFd` would need `unsafe`.
     file: Receiver,
-    /// The deadline that the kernel has, until it is seen to pass.
+    /// The deadline armed in the kernel, until it is seen to expire.
     armed: Option<Instant>,
 }
 

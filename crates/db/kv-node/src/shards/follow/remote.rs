@@ -1,8 +1,8 @@
-//! The changes of a group from another node, on a connection of their own.
+//! Streams a group's changes from a peer, on a dedicated connection.
 //!
 //! ```text
 //! follow   group u64 | what u8 | from u64 | length u32 | prefix or shift u64 | hello's body     the first item
-//! answer   a batch with a place u64, then batches with changes; or a refusal: code u8 | a number u64 | text
+//! answer   a batch with a position u64, then batches with changes; or a refusal: code u8 | a number u64 | text
 //! changes  through u64 | (revision u64 | length u32 | changes) ..
 //! ```
 
@@ -34,7 +34,7 @@ const TOO_MANY: u8 = 2;
 const FUTURE: u8 = 3;
 const OTHER: u8 = 4;
 
-/// What another node is asked about a group.
+/// A request to a peer about a group.
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
     /// Its changes from a revision on, or from now on.
@@ -42,7 +42,7 @@ pub(crate) enum Question {
         from: Option<LogIndex>,
         prefix: Bytes,
     },
-    /// Whether slots leave it in a shift, from a revision on.
+    /// Whether slots leave it in a migration, at or after a revision.
     Leaves { from: LogIndex, shift: u64 },
 }
 
@@ -50,11 +50,12 @@ pub(crate) enum Question {
 pub(crate) struct Answers {
     group: GroupId,
     reader: ItemReader<ReadHalf>,
-    /// The other node ends when this is closed.
+    /// Closing this ends the peer's stream.
     _writer: WriteHalf,
 }
 
-/// Asks a node that has a replica. What it says first is a place: where the changes begin, or whether slots leave.
+/// Sends a request to a node that has a replica. The first reply is a position: where the changes
+/// begin, or whether slots leave.
 pub(crate) async fn ask(
     handle: &ReplicaHandle,
     group: GroupId,
@@ -123,7 +124,7 @@ async fn ask_one(
 }
 
 impl Answers {
-    /// Tells what comes, a batch whenever it is asked for.
+    /// Forwards the received changes, one batch per request.
     pub(crate) async fn tell(mut self, teller: mpsc::Sender<Told>, mut asked: mpsc::Receiver<()>) {
         loop {
             let batch = self.next().await;
@@ -181,7 +182,7 @@ fn refused(group: GroupId, mut body: Bytes) -> Result<FollowError, FrameError> {
     })
 }
 
-/// Answers what another node asks about a group, until it goes away.
+/// Serves a peer's request about a group until the peer disconnects.
 pub(crate) async fn answer_follow(
     home: &ReplicaHandle,
     mut body: Bytes,

@@ -1,7 +1,8 @@
-//! A group's snapshot from another node, on a connection of its own: it is long, and nothing else may wait behind it.
+//! Streams a group's snapshot from a peer, on a dedicated connection to avoid head-of-line
+//! blocking.
 //!
 //! The requester sends its hello and its request in one item. The replies are the chunks of
-//! `shards::supply`; an empty chunk from the requester says that it is this replica's turn.
+//! `shards::supply`; an empty chunk from the requester signals this replica's turn.
 
 use bytes::{BufMut, Bytes};
 use listen::{ReadHalf, WriteHalf};
@@ -18,7 +19,7 @@ use crate::transport::frame::{
 use crate::transport::peers::Transport;
 use crate::transport::stream::open;
 
-/// Gets a group's snapshot from another node, for `source` to pass on.
+/// Fetches a group's snapshot from a peer, and forwards it through `source`.
 pub(crate) async fn fetch(transport: &Transport, node: NodeId, group: GroupId, source: Source) {
     let chunks = source.chunks.clone();
     if let Err(error) = ask(transport, node, group, source).await {
@@ -53,7 +54,7 @@ async fn ask(
     Ok(())
 }
 
-/// Passes on one chunk; false at the end. Who reads the snapshot notices if that came too early.
+/// Forwards one chunk. Returns false at the end; the snapshot's reader detects truncation.
 async fn pass_on(
     reader: &mut ItemReader<ReadHalf>,
     chunks: &mpsc::Sender<Chunk>,
@@ -84,7 +85,7 @@ fn refusal(text: &str) -> Bytes {
     item.finish()
 }
 
-/// Sends another node what it asked for, until it goes away.
+/// Serves a peer's snapshot request until the peer disconnects.
 pub(crate) async fn answer_fetch(
     home: &ReplicaHandle,
     mut body: Bytes,
