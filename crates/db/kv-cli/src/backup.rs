@@ -32,11 +32,11 @@ pub use restore::{Checked, check, chunks};
 /// The name of this module in log lines and in `--log-level` filters.
 const LOG_TARGET: &str = "kontiki::backup";
 
-/// Nodes that may fail one after the other in the middle of it.
+/// The maximum number of attempts, since a node may fail in the middle of a backup.
 const ATTEMPTS: u32 = 3;
-/// Chunks that wait to be written.
+/// The capacity of the queue of chunks to write.
 pub const CHUNKS_MAX: usize = 16;
-/// Niceness of the thread that checks and compresses them: a node on the same machine goes first.
+/// Niceness of the thread that verifies and compresses chunks, so that a local node has priority.
 const NICENESS: i32 = 5;
 
 /// Take a consistent backup of a running cluster.
@@ -119,12 +119,12 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
 
 /// Why a backup was not written.
 enum Stopped {
-    /// The node failed: another one may do.
+    /// The node failed; another node may succeed.
     Node(Failed),
     Here(anyhow::Error),
 }
 
-/// Passes on what a node sends to a thread that writes it.
+/// Forwards a node's snapshot stream to a writer thread.
 async fn copy(
     mut source: Backup,
     place: &Place,
@@ -163,7 +163,7 @@ async fn copy(
     written.and_then(|written| written).map_err(Stopped::Here)
 }
 
-/// A bar on a terminal, nothing elsewhere.
+/// A progress bar, hidden unless on a terminal.
 fn bar(bytes: u64) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(Some(bytes), ProgressDrawTarget::stderr_with_hz(5));
     if !io::stderr().is_terminal() {
@@ -218,7 +218,7 @@ fn unwritten(error: io::Error) -> anyhow::Error {
     anyhow!(error).context(hint)
 }
 
-/// What is wrong with a backup, with what to do.
+/// The error for an unreadable backup, with a hint.
 fn unreadable(error: BackupError) -> anyhow::Error {
     let hint = match error {
         BackupError::Foreign => "name a file that `kontiki backup` wrote",

@@ -47,7 +47,7 @@ impl ClientArgs {
         self.connect_with(|options| options)
     }
 
-    /// The same with other options.
+    /// Connects with modified options.
     pub(crate) fn connect_with(&self, change: impl FnOnce(Options) -> Options) -> Result<Client> {
         let timeout = Duration::try_from_secs_f64(self.timeout).with_context(|| {
             Hint::new(
@@ -89,7 +89,7 @@ impl ClientArgs {
     }
 }
 
-/// What nodes say themselves where they can.
+/// The prefix that nodes themselves use to report an unknown outcome.
 const UNKNOWN: &str = "the outcome is unknown";
 
 /// The answer of a write, or an error that says whether it was executed.
@@ -111,7 +111,7 @@ pub(crate) fn committed<T>(outcome: Outcome<T>) -> Result<T> {
     }
 }
 
-/// A write was refused because its lock is lost. That is an answer: no.
+/// A write was refused because its fencing token is stale. It counts as "no", not as an error.
 #[derive(Debug)]
 pub(crate) struct Fenced;
 

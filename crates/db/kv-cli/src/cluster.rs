@@ -155,7 +155,7 @@ pub(crate) fn lease_of(status: &StatusResponse) -> String {
     }
 }
 
-/// A policy as a person would type it.
+/// A policy in command-line syntax.
 fn describe(policy: &LeasePolicy) -> String {
     let name = match policy.mode() {
         LeaseMode::Unspecified => "unknown",

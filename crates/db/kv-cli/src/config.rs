@@ -226,7 +226,7 @@ enum ReadMode {
     Bounded,
 }
 
-/// What was chosen, complete and checked as far as it can be without starting.
+/// A node's complete settings, validated as far as possible without starting it.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) config: Config,

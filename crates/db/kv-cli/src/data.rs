@@ -13,9 +13,9 @@ use crate::error::Hint;
 use crate::fence::WriterArgs;
 use crate::span::Span;
 
-/// What a comparison or a look-up answers: no.
+/// The exit code of a failed comparison or an absent key.
 const NO: u8 = 1;
-/// Keys asked for at once while listing.
+/// The page size of a listing.
 const PAGE: u32 = 1000;
 
 /// Read a key.
@@ -159,7 +159,7 @@ pub(crate) struct ListArgs {
     client: ClientArgs,
 }
 
-/// Prints one key in a line; the value follows after a tab.
+/// Prints one key per line; its value follows after a tab.
 pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
     let client = args.client.connect()?;
     let mut left = args.limit.unwrap_or(u64::MAX);

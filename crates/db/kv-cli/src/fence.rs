@@ -9,7 +9,7 @@ use kv::client::Client;
 
 use crate::client::ClientArgs;
 
-/// Where `kontiki lock` tells its command.
+/// The environment variable in which `kontiki lock` passes the fence to its command.
 pub(crate) const FENCE: &str = "KONTIKI_FENCE";
 
 /// A lock and the token under which it must be held.
@@ -50,7 +50,7 @@ pub(crate) struct WriterArgs {
 }
 
 impl WriterArgs {
-    /// A client whose writes are fenced, if they are to be.
+    /// A client whose writes carry the fencing token, if one was given.
     pub(crate) fn connect(&self) -> Result<Client> {
         let client = self.client.connect()?;
         Ok(match &self.fence {

@@ -31,10 +31,10 @@ const NOT_FOUND: u8 = 127;
 /// Added to the number of a signal.
 const SIGNALLED: i32 = 128;
 
-/// After so long a person is told what is waited for.
+/// The delay before the lock's holder is shown on a terminal.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// How long a place in the queue is given back before this process ends anyway.
+/// The timeout for leaving the lock's queue before this process exits.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Run a command while holding a lock.
@@ -100,7 +100,7 @@ pub(crate) async fn run(args: LockArgs) -> Result<ExitCode> {
     }
 }
 
-/// Who holds the lock.
+/// Prints the lock's holder.
 async fn show(client: &Client, name: &str) -> Result<ExitCode> {
     let found = client.inspect_lock(name.to_owned()).await;
     let Some(lock) = found.map_err(|failed| unanswered(&failed))? else {
@@ -126,7 +126,7 @@ fn is_there(program: &OsStr) -> bool {
     env::split_paths(&path).any(|dir| dir.join(program).exists())
 }
 
-/// What is asked of this process.
+/// The signals that this process handles.
 struct Signals {
     interrupt: unix::Signal,
     terminate: unix::Signal,
@@ -151,7 +151,7 @@ impl Signals {
     }
 }
 
-/// Takes the lock, runs the command, frees the lock.
+/// Acquires the lock, runs the command, and releases the lock.
 async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<u8> {
     let mut signals = Signals::new().context("cannot listen to signals")?;
     let owner = Bytes::from(owner());
@@ -216,14 +216,14 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
     }
 }
 
-/// Frees the lock; if that fails it is free after its time.
+/// Releases the lock. If that fails, it expires after its TTL.
 async fn free(lock: Lock) {
     if let Err(failed) = lock.release().await {
         eprintln!("the lock was not released, and is held until it expires: {failed}");
     }
 }
 
-/// Says who is waited for, to a person, and then nothing more.
+/// Prints the lock's holder once, on a terminal. Never returns.
 async fn tell_who_holds(client: &Client, name: &str) -> std::convert::Infallible {
     sleep(SILENCE).await;
     if io::stderr().is_terminal()
@@ -235,10 +235,10 @@ async fn tell_who_holds(client: &Client, name: &str) -> std::convert::Infallible
     std::future::pending().await
 }
 
-/// Which processes belong to the command.
+/// The command's process group.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Group {
-    /// This process is in it, too.
+    /// Shared with this process.
     Shared,
     Own,
 }
@@ -270,7 +270,7 @@ impl Running {
         self.signal(signal);
     }
 
-    /// Ends the command, which may not go on.
+    /// Terminates the command: `SIGTERM`, then `SIGKILL` after `grace`.
     async fn end(&mut self, grace: Duration) -> Result<()> {
         self.signal(Signal::TERM);
         // One that was stopped hears of it only then.

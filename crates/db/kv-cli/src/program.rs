@@ -26,7 +26,7 @@ pub trait Services: Subcommand {
     /// If the command fails.
     fn run(self, log: &LogArgs) -> Result<ExitCode>;
 
-    /// Makes the checks that a long-running command makes before it starts.
+    /// Runs the startup checks of a long-running command.
     fn check(self) -> impl Future<Output = Result<()>>;
 }
 
@@ -148,7 +148,7 @@ fn run<S: Services>(args: Args<S>) -> Result<ExitCode> {
     }
 }
 
-/// The checks that a service itself makes before it starts.
+/// Runs a service's startup checks.
 async fn check<S: Services>(matches: &ArgMatches) -> Result<()> {
     let args = Args::<S>::from_arg_matches(matches)?;
     log::filter(&args.log)?;

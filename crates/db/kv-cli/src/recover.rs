@@ -103,7 +103,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The nodes' directories in that of a `kontiki up`; else the directory itself.
+/// The node directories within a `kontiki up` directory; otherwise the directory itself.
 fn nodes_in(dir: &Path) -> Vec<PathBuf> {
     if !dir.join(SHAPE_FILE).is_file() {
         return vec![dir.to_path_buf()];

@@ -55,7 +55,7 @@ pub(crate) struct ServeConfig {
 }
 
 impl ServeArgs {
-    /// Makes the checks of a start, without starting.
+    /// Runs the startup checks without starting.
     pub(crate) fn check(self) -> Result<()> {
         let config = self.into_config()?.node.config;
         let config = config.validate().context(INVALID)?;
@@ -201,8 +201,8 @@ fn check_security(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Every group and every client takes open files, of which shells allow 1,024. Any process may raise that to the hard limit
-/// (getrlimit(2)).
+/// Raises the open-file limit to the hard limit (getrlimit(2)). Every group and client needs file
+/// descriptors, and shells default to 1,024.
 fn allow_many_files() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -211,7 +211,7 @@ fn allow_many_files() {
     }
 }
 
-/// Ends the node. `together`: the parent ends the whole cluster.
+/// Stops the node. `together`: the parent is stopping the whole cluster.
 async fn stop(handle: kv::node::Handle, frontends: Frontends, together: bool) {
     if together {
         handle.admin().shutdown_together().await;
@@ -221,7 +221,7 @@ async fn stop(handle: kv::node::Handle, frontends: Frontends, together: bool) {
     frontends.close().await;
 }
 
-/// Returns when the parent closed our standard input, by intent or by its death.
+/// Returns when the parent closes this process's standard input, or exits.
 async fn parent_gone(as_child: bool) {
     if !as_child {
         return pending().await;

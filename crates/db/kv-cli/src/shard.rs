@@ -1,4 +1,4 @@
-//! `kontiki shard`: which group has which hash slots.
+//! `kontiki shard`: the assignment of hash slots to groups.
 
 mod progress;
 mod sizing;
@@ -387,7 +387,7 @@ async fn plan(client: &Client, change: Option<Planned>) -> Result<()> {
     Ok(())
 }
 
-/// Returns how it is when all slots have moved, and all groups are on the nodes that were chosen.
+/// Waits until all slots have migrated and all replicas are placed. Returns the configuration.
 async fn watch(client: &Client, next: &Configuration) -> Result<Configuration> {
     let mut display = Display::new();
     loop {
@@ -419,25 +419,25 @@ fn set(ranges: &[SlotRange]) -> SlotSet {
     slots.filter_map(|slot| u16::try_from(slot).ok()).collect()
 }
 
-/// A configuration for programs.
+/// A configuration as JSON output.
 #[derive(Serialize)]
 pub(crate) struct Shown {
     number: u64,
     unsettled: u32,
     pub(crate) by_load: bool,
-    /// How the number of groups follows the load; null if it doesn't.
+    /// The settings that scale the number of groups with load; null if that is off.
     pub(crate) sizing: Option<ShownSizing>,
-    /// Nodes that have yet to get their part of the groups, and those that get none.
+    /// Nodes that have yet to receive their share of the replicas, and drained nodes.
     newcomers: Vec<u64>,
     drained: Vec<u64>,
-    /// Group 0; null while nothing was ever changed.
+    /// Group 0; null until the configuration is first changed.
     pub(crate) controller: Option<ShownController>,
     pub(crate) groups: Vec<ShownGroup>,
-    /// What leaves them, or has left them because of this configuration.
+    /// The outgoing migrations of this configuration, running or finished.
     pub(crate) leaving: Vec<Leaving>,
 }
 
-/// The group that keeps the configurations.
+/// The controller group, which stores the configurations.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ShownController {
     id: u64,
@@ -445,12 +445,12 @@ pub(crate) struct ShownController {
     pub(crate) leader: Option<u64>,
 }
 
-/// Some nodes, and their part of the data.
+/// A group: its nodes and slots.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ShownGroup {
     pub(crate) id: u64,
     nodes: Vec<u64>,
-    /// Those that had it before, while that changes.
+    /// Its previous nodes, while its replicas are being moved.
     before: Vec<u64>,
     pub(crate) leader: Option<u64>,
     takes_part: bool,
@@ -490,7 +490,7 @@ impl Shown {
     }
 }
 
-/// Slots in a table end after so many characters.
+/// The slot list in a table is truncated to this many characters.
 const SLOTS_SHOWN: usize = 60;
 
 fn table(configuration: &Configuration) -> String {
@@ -535,7 +535,7 @@ fn table(configuration: &Configuration) -> String {
     text
 }
 
-/// What becomes of nodes, a line each.
+/// Pending changes to nodes, one line each.
 pub(crate) fn about_nodes(configuration: &Configuration) -> Vec<String> {
     let mut comings = BTreeMap::<u64, u64>::new();
     let mut goings = comings.clone();
@@ -565,7 +565,8 @@ fn list(nodes: &[u64]) -> String {
     nodes.join(",")
 }
 
-/// Takes groups in until there are so many, each on all nodes, if the cluster has never had more than one.
+/// Adds groups, each on all nodes, until there are `groups`. Only for a cluster that has never had
+/// more than one.
 pub(crate) async fn begin_with(client: &Client, groups: u64) -> Result<()> {
     let present = committed(client.shards(None).await)?;
     let has = present.groups.iter().filter(|group| group.takes_part);

@@ -21,7 +21,7 @@ use self::survey::{Answers, Survey};
 use crate::client::{ClientArgs, committed};
 use crate::{cluster, shard};
 
-/// More groups than these are only counted.
+/// Beyond this many, groups are counted instead of listed.
 const GROUPS_SHOWN_MAX: usize = 8;
 
 /// Show every node: role, term, indexes, lag, disk.
@@ -37,48 +37,48 @@ pub(crate) struct StatusArgs {
     client: ClientArgs,
 }
 
-/// What is known about a cluster.
+/// A cluster's status.
 #[derive(Clone, Debug, Default, Serialize)]
 struct Cluster {
     cluster_id: String,
-    /// 0: there is none.
+    /// 0 if there is no leader.
     leader: u64,
     term: u64,
-    /// How leaders serve reads by themselves.
+    /// The lease policy for local reads.
     lease: String,
     /// The feature level that the cluster uses.
     feature_level: u32,
-    /// Where leaders should be, the best first.
+    /// The preferred zones for leaders, best first.
     preferred_zones: Vec<String>,
-    /// In how many zones an entry must be before it is committed.
+    /// The number of zones that an entry must reach to commit.
     commit_zones: u32,
-    /// Why writes wait, as the leader sees it; empty if it knows of nothing.
+    /// The leader's reason for stalled writes; empty if there is none.
     trouble: String,
     nodes: Vec<Node>,
     /// Group 0, if there is one.
     controller: Option<shard::ShownController>,
     /// The hash slots of each group; empty if no node could report them.
     groups: Vec<shard::ShownGroup>,
-    /// What slots are spread by, if not by their number.
+    /// The measure by which slots are balanced, unless it is the slot count.
     #[serde(skip)]
     spread: Option<String>,
     by_load: bool,
-    /// How the number of groups follows the load; null if it doesn't.
+    /// The settings that scale the number of groups with load; null if that is off.
     sizing: Option<shard::ShownSizing>,
-    /// What leaves groups, or has left them since that was last changed.
+    /// The outgoing migrations since the last configuration change.
     leaving: Vec<shard::Leaving>,
-    /// Nodes that get or give up replicas, are new or drained.
+    /// Nodes that gain or lose replicas, or are new or drained.
     #[serde(skip)]
     about_nodes: Vec<String>,
     /// Members that did not answer, and why.
     unreachable: BTreeMap<u64, String>,
-    /// Members that answer, and don't hear the leader.
+    /// Members that answer but are partitioned from the leader.
     cut_off: Vec<u64>,
     #[serde(flatten)]
     health: health::Health,
 }
 
-/// What is known about a node.
+/// A node's status.
 #[derive(Clone, Debug, Serialize)]
 struct Node {
     id: u64,
@@ -94,16 +94,16 @@ struct Node {
     last_index: u64,
     committed: u64,
     applied: u64,
-    /// Entries that it lacks, as the leader sees it.
+    /// Its replication lag in entries, as reported by the leader.
     lag: u64,
     has_lease: bool,
     keys: u64,
     memory_bytes: u64,
     disk: Disk,
-    /// What is wrong with it, as far as it knows; empty if nothing is.
+    /// The problem that it reports; empty if there is none.
     trouble: String,
     uptime_ms: u64,
-    /// By how much its time of day is ahead of the cluster's, if that is known.
+    /// How far its wall clock is ahead of the cluster's, if known.
     clock_ahead_ms: Option<i64>,
     /// The connection counts of each frontend.
     clients: BTreeMap<String, Clients>,
@@ -115,16 +115,16 @@ struct Node {
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Clients {
     active: u64,
-    /// Gone since the node started.
+    /// Connections closed since the node started.
     dropped: u64,
 }
 
-/// Clients that send lines.
+/// The line frontend's address and counters.
 #[derive(Clone, Debug, Serialize)]
 struct Line {
     address: String,
     active: u64,
-    /// Gone since the node started.
+    /// Connections closed since the node started.
     dropped: u64,
     answers_dropped: u64,
 }
@@ -238,7 +238,7 @@ fn summarise(
 }
 
 impl Node {
-    /// What the node says, and what the leader says of it.
+    /// Combines the node's own status with the leader's view of it.
     fn new(address: &str, status: &StatusResponse, member: &Member) -> Self {
         let (disk, data) = (
             status.disk.unwrap_or_default(),

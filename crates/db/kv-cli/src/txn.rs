@@ -65,7 +65,8 @@ pub(crate) async fn run(args: TxnArgs) -> Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!done.succeeded)))
 }
 
-/// UTF-8, or UTF-16 as Windows saves it. Nothing is guessed: it would be written for good.
+/// Decodes UTF-8, or UTF-16 as Windows saves it. No encoding is guessed: a wrong guess would be
+/// stored.
 fn text_of(bytes: &[u8]) -> Result<String> {
     let (text, _) = io_formats::encoding::decode(bytes);
     let is_wide = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
@@ -84,7 +85,7 @@ fn text_of(bytes: &[u8]) -> Result<String> {
     }
 }
 
-/// A person is told what is expected; a pipe is read to its end.
+/// Reads standard input to its end, after a prompt if it is a terminal.
 fn read_input() -> Result<Vec<u8>> {
     let mut text = Vec::new();
     let mut input = io::stdin().lock();
@@ -113,7 +114,7 @@ fn read_input() -> Result<Vec<u8>> {
     Ok(text)
 }
 
-/// What an operation answered: `OK`, a number, or keys and values in lines.
+/// Prints an operation's result: `OK`, a number, or lines of keys and values.
 fn print(out: &mut impl Write, asked: &Operation, result: &OperationResult) -> io::Result<()> {
     use operation_result::Result as Answer;
     match (&result.result, &asked.operation) {

@@ -33,11 +33,11 @@ use leader::{Led, lead_from_first};
 use plan::Plan;
 pub(crate) use plan::SHAPE_FILE;
 
-/// Once a leader serves, the slowest node gets so long before the cluster is called ready.
+/// Once a leader serves, the longest wait for the other nodes before the cluster is reported ready.
 const STRAGGLER: Duration = Duration::from_secs(3);
 /// A node that takes longer to stop is killed: its data is safe, as after a crash.
 const STOP_MAX: Duration = Duration::from_secs(20);
-/// Events of children that wait to be printed.
+/// The capacity of the queue of child events.
 const EVENTS_MAX: usize = 64;
 
 /// Runs a cluster of processes on this machine.
@@ -132,24 +132,24 @@ pub(crate) async fn run(args: UpArgs, log: &LogArgs) -> Result<ExitCode> {
     }
 }
 
-/// Why the cluster is not watched any longer.
+/// The reason why supervision ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Ended {
     Asked,
     AllGone,
 }
 
-/// The children, and what is known about them.
+/// The child processes and their state.
 #[derive(Debug, Default)]
 struct Cluster {
-    /// `None` once it has ended.
+    /// `None` for a child that has exited.
     children: Vec<Option<Child>>,
-    /// What each child said when it was ready.
+    /// Each child's readiness message.
     ready: Vec<(usize, String)>,
 }
 
 impl Cluster {
-    /// Reports what the children do until a signal comes or all of them have ended.
+    /// Reports the children's events until a signal arrives or all have exited.
     async fn run(
         &mut self,
         plan: &Plan,
@@ -286,7 +286,7 @@ async fn begin_groups(plan: &Plan) {
     }
 }
 
-/// Makes the cluster agree on a lease policy, unless it has.
+/// Sets the cluster's lease policy, unless it is already in effect.
 async fn choose_lease(policy: Policy, options: Result<Options>) {
     let chosen = async {
         let client = Client::new(&options?)?;

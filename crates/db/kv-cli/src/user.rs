@@ -10,7 +10,7 @@ use kv::client::{User, UserScope};
 use crate::client::{ClientArgs, committed};
 use crate::secret::new_password;
 
-/// What users may do unless it is said: all that is about keys, and nothing that could harm others.
+/// The default permissions: all keys and channels, but no administrative or dangerous commands.
 const USUAL: [&str; 6] = [
     "allkeys",
     "allchannels",

@@ -91,7 +91,7 @@ fn check(dir: &Path) -> Result<()> {
     out.flush().context("could not print")
 }
 
-/// The directory of the log, given that or the node's.
+/// The log directory, given either itself or the node's data directory.
 fn log_dir(dir: &Path) -> Result<PathBuf> {
     let inner = dir.join("wal");
     if inner.is_dir() {

@@ -117,7 +117,7 @@ struct Line<'a> {
     value: Option<Text<'a>>,
 }
 
-/// Bytes as JSON has them: text, or `{"base64": ".."}`.
+/// Bytes in JSON: text, or `{"base64": ".."}`.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Text<'a> {
@@ -178,7 +178,7 @@ pub(crate) async fn run(args: WatchArgs) -> Result<ExitCode> {
     }
 }
 
-/// What happened, in a word.
+/// The name of a change's type.
 const fn name(kind: change::Type) -> &'static str {
     match kind {
         change::Type::Put => "put",

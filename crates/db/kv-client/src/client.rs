@@ -52,19 +52,19 @@ use session::{Sessions, Write};
 pub use users::{User, UserScope};
 pub use watch::Watch;
 
-/// Pauses between attempts: the first, and the longest.
+/// The initial and maximum backoff between attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 /// Bytes of one message: the 32 MiB that a transaction may read, with room for its framing.
 const MESSAGE_BYTES_MAX: usize = 34 << 20;
 
-/// What the server answers to one attempt.
+/// The result of one attempt.
 type Answer<R> = Result<Response<R>, Status>;
 
-/// When a write that failed is sent again.
+/// The retry policy of a failed write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Repeat {
-    /// Always: the cluster knows it by its name.
+    /// Always: it has an idempotency key.
     Always,
     /// Only if it was certainly not executed.
     IfNotExecuted,
@@ -103,7 +103,7 @@ pub enum Expiry {
     /// The key never expires.
     #[default]
     Never,
-    /// As it was.
+    /// Keeps the current expiry.
     Keep,
     /// After this time.
     After(Duration),
@@ -125,7 +125,7 @@ pub struct Page {
 pub struct Listing {
     /// The key prefix.
     pub prefix: Bytes,
-    /// Begin behind this key.
+    /// Start after this key.
     pub after: Option<Bytes>,
     /// The maximum number of entries per page; the server has its own limit.
     pub limit: Option<u32>,
@@ -144,7 +144,7 @@ pub struct Client {
     fence: Option<pb::Fence>,
     timeout: Duration,
     attempt_timeout: Duration,
-    /// The header that says who calls.
+    /// The authorization header.
     authorization: Option<AsciiMetadataValue>,
 }
 
@@ -414,7 +414,7 @@ impl Client {
         .map(|admin_pb::AddMemberResponse {}| ())
     }
 
-    /// Gives a learner a vote.
+    /// Promotes a learner to voter.
     pub async fn promote(&self, node_id: u64) -> Outcome<()> {
         let request = admin_pb::PromoteRequest { node_id };
         self.administer(request, |mut client, request| async move {
@@ -481,7 +481,7 @@ impl Client {
         .map(|admin_pb::ChangeZonesResponse {}| ())
     }
 
-    /// Sends a write under a name.
+    /// Sends a write with an idempotency key.
     async fn write<Q: Write, R, F: Future<Output = Answer<R>>>(
         &self,
         mut request: Q,
@@ -523,7 +523,7 @@ impl Client {
         self.send(request, repeat, call).await.outcome
     }
 
-    /// Tries until the outcome is known, or can't be known any more, or the time is over.
+    /// Retries until the outcome is known, can no longer be determined, or the call times out.
     async fn send<Q: Clone, R, F: Future<Output = Answer<R>>>(
         &self,
         request: Q,
@@ -586,7 +586,7 @@ impl Client {
         }
     }
 
-    /// Tries until there is an answer or the time is over. Reads can always be repeated.
+    /// Retries until there is an answer or the call times out. Reads are always safe to retry.
     async fn read<Q: Clone, R, F: Future<Output = Answer<R>>>(
         &self,
         request: Q,
@@ -621,14 +621,14 @@ impl Client {
         }
     }
 
-    /// A request that tells the server who asks, and how long the answer is waited for.
+    /// A request with the credentials and a timeout.
     fn request<Q: Clone>(&self, request: &Q, timeout: Duration) -> Request<Q> {
         let mut request = self.sign(request.clone());
         request.set_timeout(timeout);
         request
     }
 
-    /// A request that tells the server who asks.
+    /// A request with the credentials.
     fn sign<Q>(&self, request: Q) -> Request<Q> {
         let mut request = Request::new(request);
         if let Some(authorization) = &self.authorization {
@@ -657,7 +657,7 @@ impl Client {
         None
     }
 
-    /// After a failed attempt: chooses another node, waits a little longer each time.
+    /// After a failed attempt, chooses another node and backs off.
     async fn move_on(&self, target: &Target, status: &Status, backoff: &mut Backoff) {
         if !self.channels.learn(status.metadata()) {
             self.channels.avoid(target);
@@ -672,7 +672,7 @@ fn kv_client(channel: Channel) -> KvClient<Channel> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// The answer, if it comes in time.
+/// Awaits the answer with a timeout.
 async fn in_time<R>(span: Duration, answer: impl Future<Output = Answer<R>>) -> Answer<R> {
     match timeout(span, answer).await {
         // Both ends of tonic measure the same time, and call its end a cancellation. So they call that of a connection.

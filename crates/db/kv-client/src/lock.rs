@@ -1,5 +1,5 @@
-//! A lock that this process holds: taken from a cluster or a node in the process, renewed for as long
-//! as it is kept.
+//! A lock that this process holds: acquired from a cluster or an embedded node, and renewed in the
+//! background.
 //!
 //! A holder can lose its lock: the process may be paused, or partitioned from the cluster, for
 //! longer than the lock's TTL. [`Lock::lost`] reports that soon, but never reliably in time. So
@@ -20,7 +20,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::client::Failed;
 use crate::client::session::unique_id;
 
-/// A lock is renewed after this part of its time, and a renewal that failed is repeated after the other.
+/// Divisors of the TTL: the interval between renewals, and the delay before a failed one is
+/// retried.
 const RENEWED_AFTER: u32 = 3;
 const REPEATED_AFTER: u32 = 20;
 
@@ -37,7 +38,7 @@ pub struct LockOptions {
 }
 
 impl Default for LockOptions {
-    /// 10 s, waiting 30 s for it.
+    /// A TTL of 10 s and a wait of 30 s.
     fn default() -> Self {
         Self {
             ttl: Duration::from_secs(10),
@@ -73,7 +74,7 @@ pub struct Lock {
     name: Bytes,
     token: u64,
     lost: watch::Receiver<Option<Arc<str>>>,
-    /// Closing it ends the renewals and frees the lock.
+    /// Closing it stops the renewals and releases the lock.
     stop: Option<oneshot::Sender<()>>,
     renewals: JoinHandle<Result<(), Failed>>,
 }
@@ -192,19 +193,19 @@ impl Drop for Claim {
     }
 }
 
-/// What keeps a lock.
+/// The task that renews a lock.
 struct Renewals {
     service: Arc<dyn LockService>,
     name: Bytes,
     token: u64,
     ttl: Duration,
-    /// Until then the lock is held, whatever becomes of messages.
+    /// The lock is certainly held until then, even if messages are lost or delayed.
     sure_until: Instant,
     lose: watch::Sender<Option<Arc<str>>>,
 }
 
 impl Renewals {
-    /// Renews the lock until it is lost or `stopped`; then frees it.
+    /// Renews the lock until it is lost, or until `stopped`, which releases it.
     async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failed> {
         let mut pause = self.ttl / RENEWED_AFTER;
         loop {

@@ -77,7 +77,7 @@ pub struct ServiceListener {
 /// Why the listener could not be set up.
 #[derive(Debug, Error)]
 pub enum ServiceError {
-    /// The certificates are of no use.
+    /// The certificates are unusable.
     #[error("cannot set up TLS")]
     Tls(#[from] TlsError),
     /// The cluster with the users is unreachable or refused the request.
@@ -85,7 +85,7 @@ pub enum ServiceError {
     Users {
         /// The cluster's addresses.
         addresses: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<dyn core::error::Error + Send + Sync>,
     },
@@ -237,7 +237,7 @@ impl<S> Layer<S> for ServiceListener {
 
 type Answering<E> = Pin<Box<dyn Future<Output = Result<http::Response<Body>, E>> + Send>>;
 
-/// Looks at every call.
+/// Checks the admission of every call.
 impl<S> Service<http::Request<Body>> for Guarded<S>
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>> + Clone + Send + 'static,

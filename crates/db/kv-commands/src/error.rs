@@ -1,4 +1,4 @@
-//! Error replies. They use Redis's words, because clients compare them.
+//! Error replies. They use Redis's wording, because clients compare them.
 
 use core::fmt::Display;
 use std::borrow::Cow;

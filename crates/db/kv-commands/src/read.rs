@@ -33,7 +33,7 @@ pub struct Read {
     pub(crate) format: Format,
 }
 
-/// The place at which a result is computed from a value.
+/// Where a result is computed from a value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Placement {
     /// At the replica that has the value.
@@ -44,7 +44,7 @@ pub enum Placement {
 
 /// The source of a read's results.
 pub enum Source<'s> {
-    /// Records that are at hand.
+    /// Records that are available locally.
     Local(&'s mut dyn Records<Error = CommandError>),
     /// The replies to [`Read::commands`].
     Replies(&'s [Reply]),

@@ -58,7 +58,7 @@ pub struct CommandTable {
     names: Vec<u128>,
     /// Open addressing over the commands without container, by their packed names.
     slots: Box<[u16; SLOTS]>,
-    /// Of each container: where its subcommands begin in `all`.
+    /// For each container, the index in `all` of its first subcommand.
     first_subcommand: Vec<u16>,
     long_named: Vec<u16>,
 }
@@ -102,7 +102,7 @@ impl CommandTable {
         table
     }
 
-    /// All commands; a command's index counts into this.
+    /// All commands, by index.
     #[must_use]
     pub fn all(&self) -> &[&'static Spec] {
         &self.all
@@ -135,7 +135,7 @@ impl CommandTable {
         self.all.get(usize::from(index)).copied()
     }
 
-    /// The command of this name that is no subcommand.
+    /// The top-level command with this name.
     #[inline]
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<Command> {
@@ -216,7 +216,7 @@ fn pack(name: &[u8]) -> Option<u128> {
     Some(u128::from_le_bytes(bytes))
 }
 
-/// Where to look for a name first.
+/// The first slot to probe for a name.
 #[inline]
 fn hash(packed: u128) -> usize {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

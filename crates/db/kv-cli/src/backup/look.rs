@@ -1,4 +1,4 @@
-//! `kontiki backup check` and `dump`: what is in a backup.
+//! `kontiki backup check` and `dump`: inspect a backup's contents.
 
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::counted::counted;
 use crate::date::Date;
 use crate::watch::Text;
 
-/// What is shown of a key and of a value unless all is wanted.
+/// Keys and values are truncated to these lengths unless full output is requested.
 const KEY_BYTES_SHOWN: usize = 64;
 const VALUE_BYTES_SHOWN: usize = 32;
 
@@ -138,7 +138,7 @@ struct Head {
     cluster: Option<String>,
 }
 
-/// The others.
+/// Each further line of `--json`.
 #[derive(Debug, Serialize)]
 struct Line<'a> {
     key: Text<'a>,

@@ -11,7 +11,7 @@ use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
 use crate::error::Hint;
 
-/// A place for a backup.
+/// The location of a backup.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Place {
     /// Standard output.
@@ -129,7 +129,7 @@ impl Place {
         Ok(())
     }
 
-    /// Begins to write about so many bytes.
+    /// Opens it for writing about `bytes` bytes.
     pub(super) fn create(&self, force: bool, bytes: u64) -> Result<Target> {
         Ok(match self {
             Self::Stdout => Target::Stream(Box::new(io::stdout())),
@@ -157,7 +157,7 @@ fn exists(what: &str) -> Hint {
     )
 }
 
-/// What a store said, with what to do.
+/// An object store's error, with a hint.
 fn explain(error: StorageError) -> anyhow::Error {
     let hint = match &error {
         StorageError::Refused { .. } => {
@@ -173,7 +173,7 @@ fn explain(error: StorageError) -> anyhow::Error {
     anyhow::Error::from(error).context(Hint::new(message, hint))
 }
 
-/// A backup that is being written. Unless it is finished, nothing appears.
+/// A backup being written. It becomes visible only when it is finished.
 pub(super) enum Target {
     Stream(Box<dyn Write + Send>),
     File(Draft),
@@ -181,7 +181,7 @@ pub(super) enum Target {
 }
 
 impl Target {
-    /// Makes it appear, durably.
+    /// Publishes the backup durably.
     pub(super) fn finish(self) -> Result<()> {
         match self {
             Self::Stream(mut out) => out.flush().context("cannot write"),
@@ -208,13 +208,13 @@ impl Write for Target {
     }
 }
 
-/// A file that gets its name when it is whole. Dropped before, it is removed.
+/// A temporary file that is renamed when complete, and removed if dropped earlier.
 pub(super) struct Draft {
     file: File,
-    /// Written since the last chunk.
+    /// Bytes written since the last sync.
     waiting: usize,
     path: PathBuf,
-    /// What it is called until then.
+    /// The temporary path.
     draft: PathBuf,
     force: bool,
 }

@@ -26,13 +26,13 @@ use crate::counted::counted;
 use crate::error::Hint;
 use crate::serve::Signals;
 
-/// Bytes of records in a step: as much as nodes put into an entry.
+/// Bytes of records per step: the size of the log entries that nodes build.
 const STEP_BYTES: usize = 1 << 20;
 /// The number of steps in flight.
 const STEPS_AT_ONCE: usize = 4;
-/// A step may take so long, elections included; the cluster itself gives up after a minute.
+/// The timeout of a step, including elections. The cluster aborts the restore after a minute.
 const STEP_TIMEOUT: Duration = Duration::from_secs(50);
-/// An attempt that takes longer is made again at another node.
+/// The timeout after which an attempt is retried at another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Restore a backup into an empty cluster.
@@ -148,7 +148,7 @@ pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
     }
 }
 
-/// A restore that was begun.
+/// A restore in progress.
 #[derive(Clone, Debug)]
 struct Restoring {
     client: Client,
@@ -173,7 +173,7 @@ impl Restoring {
         }
     }
 
-    /// Sends all records, and ends.
+    /// Sends all records, then the `End` step.
     async fn fill(&self, place: Place, count: u64) -> Result<()> {
         let (sender, mut chunks) = mpsc::channel(STEPS_AT_ONCE);
         let reading = spawn_blocking(move || self::chunks(&place, &sender));
@@ -208,7 +208,7 @@ impl Restoring {
         }
     }
 
-    /// Leaves the cluster empty.
+    /// Aborts the restore, which leaves the cluster empty.
     async fn abandon(&self, error: anyhow::Error) -> anyhow::Error {
         let step = RestoreStep::Abandon(RestoreAbandon {});
         let text = match self.step(step).await.map(|answer| answer.outcome()) {

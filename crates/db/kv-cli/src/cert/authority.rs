@@ -20,11 +20,11 @@ use crate::error::Hint;
 /// The authority's private key.
 const AUTHORITY_KEY_FILE: &str = "ca.key";
 
-/// Clocks of other machines may be so much behind.
+/// Certificates are backdated by this much, to allow for clock skew.
 const EARLIER: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// Who makes certificates.
+/// A certificate authority (CA).
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// The CA's certificate, which every node and client gets.
@@ -33,17 +33,17 @@ pub(crate) struct Authority {
     has_key_id: bool,
 }
 
-/// Whom a certificate is for.
+/// The subject of a certificate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Holder<'a> {
-    /// A node, by the names and addresses that lead to it.
+    /// A node, identified by its host names and addresses.
     Node(&'a [String]),
     /// A user, by name.
     Client(&'a str),
 }
 
 impl Authority {
-    /// Makes an authority in a directory that has none.
+    /// Creates a CA in a directory that has none.
     pub(crate) fn make(dir: &Path, days: u32) -> Result<Self> {
         let (path, key_path) = (dir.join(AUTHORITY_FILE), dir.join(AUTHORITY_KEY_FILE));
         ensure!(
@@ -71,7 +71,7 @@ impl Authority {
         })
     }
 
-    /// The one in a directory.
+    /// Loads the CA from a directory.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         let read = |name: &str| {
             let path = dir.join(name);

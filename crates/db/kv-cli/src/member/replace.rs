@@ -1,7 +1,7 @@
-//! `kontiki member replace`: gives a node that lost its data its place in the cluster back.
+//! `kontiki member replace`: re-adds a node that lost its data.
 //!
 //! Raft does not allow a voter to forget its log and votes, so the node leaves every group and is
-//! added again as a learner. Every step can be repeated.
+//! added again as a learner. Every step is idempotent.
 
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ fn is_address(text: &str) -> bool {
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }
 
-/// The status of the leader, or else of a node that follows one. The lost node knows nothing.
+/// The status of the leader, or else of a node that follows one. The lost node has no state.
 async fn cluster_status(client: &Client) -> Option<StatusResponse> {
     let answers = client.status_of_all().await.into_iter();
     let statuses = answers.filter_map(|(_, status)| status.ok());
@@ -100,7 +100,7 @@ async fn cluster_status(client: &Client) -> Option<StatusResponse> {
     led.max_by_key(|status| (status.term, status.leader == status.node_id, status.applied))
 }
 
-/// Gives a learner a vote once it has caught up. A node started with `--join` asks for one itself.
+/// Promotes a learner once it has caught up. A node started with `--join` requests that itself.
 async fn promote(client: &Client, id: u64) -> Result<()> {
     loop {
         match client.promote(id).await {

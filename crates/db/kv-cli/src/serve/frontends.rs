@@ -16,10 +16,10 @@ use tokio::time::{Instant, timeout_at};
 /// The name of this module in log lines and in `--log-level` filters.
 const LOG_TARGET: &str = "kontiki::serve::frontends";
 
-/// How long clients have to take their last answers.
+/// The time that clients get to read their last replies at shutdown.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// Everything that clients of one node connect to.
+/// A node's client listeners.
 #[derive(Debug)]
 pub(crate) struct Frontends {
     resp: RespServer,

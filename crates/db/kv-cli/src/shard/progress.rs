@@ -9,24 +9,24 @@ use serde::Serialize;
 
 use crate::counted::counted;
 
-/// Between two lines where there is no terminal.
+/// The interval between progress lines when there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(2);
 
-/// When nothing has moved for so long, something is in the way.
+/// A migration without progress for this long is reported as stalled.
 const STALLED: Duration = Duration::from_secs(10);
 
 /// The slots that leave a group, for text and JSON output.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Leaving {
     group: u64,
-    /// Slots that others have now, and those that have yet to leave.
+    /// Slots that have migrated, and those that remain.
     slots: u64,
     slots_left: u64,
-    /// Bytes of keys and values that were copied, and about how many will be.
+    /// Bytes of keys and values copied, and an estimate of those that remain.
     bytes: u64,
     bytes_left: u64,
     bytes_per_second: u64,
-    /// About how long it will take; unknown while nothing moves.
+    /// The estimated remaining time; unknown while there is no progress.
     left_ms: Option<u64>,
     /// The longest time for which a slot was unavailable.
     writes_waited_us: u64,
@@ -51,12 +51,12 @@ impl From<&Departure> for Leaving {
 }
 
 impl Leaving {
-    /// What goes from every group.
+    /// The outgoing migrations of every group.
     pub(crate) fn of(configuration: &Configuration) -> Vec<Self> {
         configuration.departures.iter().map(Self::from).collect()
     }
 
-    /// All of it together: groups give at the same time.
+    /// The total over all groups, which migrate concurrently.
     fn all(configuration: &Configuration) -> Self {
         let mut all = Self {
             left_ms: Some(0),
@@ -98,14 +98,14 @@ impl Leaving {
         words
     }
 
-    /// The same for one group; nothing if it has nothing more to give away.
+    /// The progress line of one group; `None` if it has no slots left to migrate.
     pub(crate) fn line(&self) -> Option<String> {
         let line = || format!("from group {}: {}", self.group, self.words());
         (self.slots_left > 0).then(line)
     }
 }
 
-/// What went in the end; `None` if that was nothing.
+/// The final summary; `None` if nothing migrated.
 pub(super) fn moved(configuration: &Configuration) -> Option<String> {
     let all = Leaving::all(configuration);
     let (slots, bytes) = (counted(all.slots, "slot"), HumanBytes(all.bytes));
@@ -118,11 +118,11 @@ pub(super) fn moved(configuration: &Configuration) -> Option<String> {
     (all.slots > 0).then_some(text)
 }
 
-/// Where it is shown how far slots and replicas are.
+/// Displays the progress of slot and replica migration.
 #[derive(Debug)]
 pub(super) struct Display {
     place: Place,
-    /// The slots and bytes that have moved, and since when that is so.
+    /// The slots and bytes migrated, and when these counts last changed.
     moved: ((u64, u64), Instant),
 }
 

@@ -1,4 +1,4 @@
-//! Parses and formats the settings by which the number of groups follows the load.
+//! Parses and formats the settings that scale the number of groups with load.
 
 use std::str::FromStr;
 
@@ -6,7 +6,7 @@ use kv::client::{Configuration, Sizing};
 use kv::shards;
 use serde::Serialize;
 
-/// The fewest and the most groups: `1-8`, or `3` where their number stays.
+/// The minimum and maximum number of groups: `1-8`, or `3` for a fixed number.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Range {
     pub(super) least: u32,
@@ -28,7 +28,7 @@ impl FromStr for Range {
     }
 }
 
-/// The same for programs.
+/// The settings as JSON output.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct ShownSizing {
     least: u32,
@@ -54,7 +54,7 @@ impl From<Sizing> for ShownSizing {
     }
 }
 
-/// What slots are spread by, if not by their number.
+/// The measure by which slots are balanced, unless it is the slot count.
 pub(crate) fn spread(configuration: &Configuration) -> Option<String> {
     let over = match configuration.sizing {
         None if !configuration.by_load => return None,

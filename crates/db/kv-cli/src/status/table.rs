@@ -110,7 +110,7 @@ impl Cluster {
         format!("\nfeatures  level {level}; level {newest} {progress}\n")
     }
 
-    /// Whose clock is wrong.
+    /// Reports nodes with clock skew.
     fn clocks(&self) -> String {
         let errors = self.nodes.iter().filter_map(|node| {
             let ahead_ms = node.clock_ahead_ms?;
@@ -122,7 +122,7 @@ impl Cluster {
         lines.collect()
     }
 
-    /// Who leads which share of the data; nothing while one group has it all.
+    /// Each group's leader and share of the data; empty if there is only one group.
     fn groups(&self) -> String {
         if self.groups.len() < 2 && self.sizing.is_none() {
             return String::new();
@@ -158,7 +158,7 @@ impl Cluster {
         text
     }
 
-    /// How many clients each node has; those who send lines are told apart.
+    /// Each node's client counts, except those of the line protocol.
     fn clients(&self) -> String {
         let of_node = |node: &Node| {
             let listeners = node
@@ -203,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// Who is where, and what the cluster makes of it; nothing for a cluster without zones.
+    /// The nodes' zones and the zone settings; empty for a cluster without zones.
     fn zones(&self) -> String {
         let mut homes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for node in self.nodes.iter().filter(|node| !node.zone.is_empty()) {
@@ -230,7 +230,7 @@ impl Cluster {
     }
 }
 
-/// Columns as wide as they need: words to the left, numbers to the right.
+/// Aligns a table: text columns to the left, numbers to the right.
 pub(super) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
     aligned_with_text(rows, [1, 2])
 }

@@ -15,16 +15,16 @@ use crate::up::plan::{NODE_TLS_DIR, NodePlan, Plan};
 /// The name of this module in log lines and in `--log-level` filters.
 const LOG_TARGET: &str = "kontiki::up::child";
 
-/// What a child did. `node` counts from 0.
+/// An event of a child. `node` counts from 0.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// It printed a line.
     Line { node: usize, text: String },
-    /// It has ended.
+    /// It exited.
     Ended { node: usize, how: End },
 }
 
-/// How a child ended.
+/// How a child exited.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum End {
     InOrder,
@@ -47,12 +47,12 @@ pub(crate) struct Child {
     /// Closing it asks the child to stop.
     input: Option<ChildStdin>,
     kill: Option<oneshot::Sender<()>>,
-    /// Its process.
+    /// Its process id.
     pub(crate) id: u32,
 }
 
 impl Child {
-    /// Starts a node; what it does arrives in `events`.
+    /// Starts a node, whose events are sent to `events`.
     pub(crate) fn start(
         node: &NodePlan,
         plan: &Plan,
@@ -129,7 +129,7 @@ impl Child {
     }
 }
 
-/// Passes on what a child prints, then how it ended.
+/// Forwards a child's output, then its exit status.
 async fn watch(
     node: usize,
     mut child: tokio::process::Child,

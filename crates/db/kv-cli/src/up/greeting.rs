@@ -5,11 +5,11 @@ use std::path::Path;
 
 use crate::up::plan::NodePlan;
 
-/// The port that commands try by themselves.
+/// The default port of client commands.
 const GRPC_PORT: u16 = 7379;
 
-/// A table of the nodes and their processes, and commands to try. Narrow, for small terminals. `tls`: where clients find
-/// the authority to believe, if everything is encrypted.
+/// A table of the nodes and their processes, and commands to try. Narrow, for small terminals.
+/// `tls` is the directory with the CA certificate, if TLS is enabled.
 pub(crate) fn greeting(nodes: &[(NodePlan, u32)], tls: Option<&Path>) -> String {
     let mut text = format!("Kontiki, {} nodes on 127.0.0.1\n\n", nodes.len());
     text.push_str("node  Redis   gRPC   HTTP  process  data\n");

@@ -14,10 +14,10 @@ const LOG_TARGET: &str = "kontiki::up::leader";
 
 /// Short, because this is only a convenience.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Entries that the first node may lack and still take over at once.
+/// The maximum lag, in entries, at which leadership is transferred to the first node.
 const LAG_MAX: u64 = 1_000;
 
-/// Who leads which cluster.
+/// A cluster and its leader.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Led {
     pub(crate) leader: u64,
@@ -67,7 +67,7 @@ async fn transfer(options: Result<Options>) -> Result<Option<Led>> {
     Ok(led(moved.context("the leadership stays where it is")?))
 }
 
-/// Whether the first node could take over at once, and the cluster doesn't want another one.
+/// Whether the first node can take over at once, and the cluster prefers no other leader.
 fn should_move(leader: &StatusResponse) -> bool {
     let is_fit = |member: &kv_proto::admin::v1::Member| {
         member.node_id == 1 && member.voter && member.lag <= LAG_MAX

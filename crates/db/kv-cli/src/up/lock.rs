@@ -1,4 +1,4 @@
-//! One `kontiki up` for a directory at a time.
+//! File locks that allow one `kontiki up` per directory at a time.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -15,16 +15,16 @@ use crate::error::Hint;
 const PARENT_FILE: &str = "up.lock";
 /// Locked as long as any of its nodes runs: they inherit the lock.
 const NODES_FILE: &str = "nodes.lock";
-/// The files that are in a directory before it is a cluster's.
+/// The files that may exist in a directory before it is initialized.
 pub(crate) const LOCK_FILES: [&str; 2] = [PARENT_FILE, NODES_FILE];
 
-/// What was just killed lets go a moment later.
+/// A process that was just killed releases its lock after a short delay.
 const PARENT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Nodes whose parent was killed notice it and stop in order.
+/// Nodes whose parent was killed detect that and shut down gracefully.
 const NODES_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The right to run the cluster in a directory.
+/// The exclusive lock on a cluster's directory.
 #[derive(Debug)]
 pub(crate) struct Claim {
     _parent: File,
@@ -76,13 +76,13 @@ impl Claim {
         })
     }
 
-    /// Lets the processes that are started from now on hold the nodes' lock too, until they end.
+    /// Makes child processes started from now on inherit the nodes' lock, until they exit.
     pub(crate) fn pass_on(&self) -> Result<()> {
         fcntl_setfd(&self.nodes, FdFlags::empty()).context("cannot pass a lock on to the nodes")
     }
 }
 
-/// Whether the lock could be had in time.
+/// Returns true if the lock was acquired within the timeout.
 fn lock(file: &File, timeout: Duration) -> io::Result<bool> {
     let deadline = Instant::now() + timeout;
     loop {

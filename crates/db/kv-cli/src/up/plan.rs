@@ -17,26 +17,26 @@ use crate::error::Hint;
 use crate::up::UpArgs;
 use crate::up::lock::{Claim, LOCK_FILES};
 
-/// The file that makes a directory a cluster's.
+/// The file that marks a cluster's directory.
 pub(crate) const SHAPE_FILE: &str = "cluster.toml";
 const SHAPE_VERSION: u32 = 1;
 /// More nodes on one machine are of no use.
 const NODES_MAX: u16 = 9;
 
-/// The cluster's authority, and the certificate that all nodes share, below the data directory.
+/// The subdirectory with the cluster's CA and the certificate that all nodes share.
 const TLS_DIR: &str = "tls";
 pub(crate) const NODE_TLS_DIR: &str = "node";
 /// Long enough for any local experiment.
 const CERTIFICATE_DAYS: u32 = 3_650;
 
-/// What a directory holds; written once.
+/// The description of a directory's cluster; written once.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Shape {
-    /// Of this file.
+    /// The version of this file's format.
     version: u32,
     nodes: u16,
-    /// Nodes of other clusters are refused by it.
+    /// Used to reject nodes of other clusters.
     cluster_name: String,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct NodePlan {
 }
 
 impl Plan {
-    /// Checks the directory and the ports, and makes the directory if it is new.
+    /// Checks the directory and the ports, and creates the directory if it is new.
     pub(crate) fn new(args: &UpArgs) -> Result<Self> {
         let wanted = args.nodes.unwrap_or(3);
         ensure!(
@@ -158,7 +158,7 @@ impl Plan {
         (0..self.count()).map(node).collect()
     }
 
-    /// How to call the cluster.
+    /// The client options for the cluster.
     pub(crate) fn client(&self) -> Result<Options> {
         let nodes = self.nodes().into_iter();
         let tls = self.tls_dir().map(|dir| Tls::open(&dir, Demand::Always));
@@ -169,12 +169,12 @@ impl Plan {
         })
     }
 
-    /// Where clients find whom to believe, if everything is encrypted.
+    /// The directory with the CA certificate for clients, if TLS is enabled.
     pub(crate) fn tls_dir(&self) -> Option<PathBuf> {
         self.tls.then(|| self.directory.join(TLS_DIR))
     }
 
-    /// The zone of a node, if there are any.
+    /// The zone of a node, if zones are configured.
     pub(crate) fn zone(&self, node: &NodePlan) -> Option<&str> {
         let at = usize::from(node.at).checked_rem(self.zones.len())?;
         self.zones.get(at).map(String::as_str)
@@ -244,7 +244,7 @@ fn make_certificates(dir: &Path) -> Result<()> {
     authority?.issue(&node, &Holder::Node(&hosts), CERTIFICATE_DAYS)
 }
 
-/// Makes a directory a cluster's.
+/// Initializes a directory for a cluster.
 fn make(directory: &Path, nodes: u16) -> Result<(Claim, Shape)> {
     let failed = || {
         Hint::new(

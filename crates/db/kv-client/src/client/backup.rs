@@ -13,9 +13,9 @@ use tonic::{Request, Status, Streaming};
 use super::channels::Target;
 use super::{Client, Failed, MESSAGE_BYTES_MAX, Outcome, Repeat};
 
-/// A node writes a checkpoint before it sends the first piece.
+/// The timeout for the first chunk, before which a node writes a checkpoint.
 const FIRST_PIECE_MAX: Duration = Duration::from_secs(300);
-/// Then it only reads.
+/// The timeout for each later chunk, which the node only has to read.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A backup being streamed from a node.
@@ -46,8 +46,8 @@ impl Client {
         Err(failure)
     }
 
-    /// All nodes in the order in which they should be asked: followers, the furthest first, then the
-    /// leader, then those that don't answer.
+    /// All nodes in order of preference: followers, the most up to date first, then the leader,
+    /// then unreachable nodes.
     async fn sources(&self) -> Vec<Target> {
         let statuses = self.status_of_all().await;
         let mut ranked: Vec<_> = self.channels.all().into_iter().collect();

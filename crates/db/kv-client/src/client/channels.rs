@@ -1,4 +1,4 @@
-//! Connections to the nodes, and which of them leads.
+//! The connection pool, and leader tracking.
 
 use core::sync::atomic::{AtomicUsize, Ordering};
 use core::time::Duration;
@@ -14,15 +14,15 @@ use tonic::transport::Channel;
 use super::diagnosis::Search;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection whose peer is gone without a word is found out after these two together.
+/// A dead peer is detected after the sum of these two durations.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// What a server may send at once: a piece of a backup, so that it need not be cut in sixteen.
+/// The maximum HTTP/2 frame size: one backup chunk, which would otherwise take sixteen frames.
 const FRAME_BYTES: u32 = 512 << 10;
 
-/// Nodes that a client keeps connections to, those it heard of included.
+/// The most nodes that a client keeps connections to, including discovered ones.
 const NODES_MAX: usize = 64;
 
 /// An address that can't be used.
@@ -98,7 +98,7 @@ impl Channels {
         target(&state, state.preferred, next)
     }
 
-    /// A connection to the node that was named first.
+    /// A connection to the first configured node.
     pub(super) fn nearest(&self) -> Target {
         let next = self.next.fetch_add(1, Ordering::Relaxed);
         target(&self.state.lock(), 0, next)
@@ -122,7 +122,7 @@ impl Channels {
         Search::new(self.tls.is_some())
     }
 
-    /// Remembers the leader that an answer names. False if it names none, or the same.
+    /// Remembers the leader that a response names. Returns false if it names none, or the same one.
     pub(super) fn learn(&self, metadata: &MetadataMap) -> bool {
         let Some(leader) = metadata
             .get(LEADER_KEY)
@@ -143,7 +143,7 @@ impl Channels {
         state.preferred != before
     }
 
-    /// Asks another node than this one next, unless another was found already.
+    /// Prefers another node than `target`, unless the preference has already changed.
     pub(super) fn avoid(&self, target: &Target) {
         let mut state = self.state.lock();
         if state.preferred == target.node {
@@ -161,7 +161,7 @@ fn target(state: &State, node: usize, next: usize) -> Target {
     }
 }
 
-/// Connections to a node, made when they are first used.
+/// Creates lazy connections to a node.
 fn connect(address: &str, connections: usize, tls: Option<&Tls>) -> Result<Node, AddressError> {
     let malformed = || AddressError::Malformed(address.into());
     // As other tools for gRPC write it.

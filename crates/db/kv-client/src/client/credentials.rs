@@ -21,7 +21,7 @@ pub struct Credentials {
     password: String,
 }
 
-/// Credentials that are there by half.
+/// Incomplete or unreadable credentials.
 #[derive(Debug, Error)]
 pub enum CredentialsError {
     /// A user without a password.
@@ -30,7 +30,7 @@ pub enum CredentialsError {
     /// The password's file can't be read.
     #[error("the password in {} can't be read", .path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
         /// The operating system's error.
         #[source]
@@ -130,7 +130,7 @@ fn is_loopback(address: &str) -> bool {
     host == "localhost" || address.is_ok_and(|it| it.to_canonical().is_loopback())
 }
 
-/// Without the password.
+/// Omits the password.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials")

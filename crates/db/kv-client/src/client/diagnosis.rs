@@ -12,7 +12,8 @@ use tonic::{Code, Status};
 use super::channels::Target;
 use super::outcome::{Failed, UNTRUSTED, was_not_sent};
 
-/// What one call has found out about the addresses that it tried: waiting helps only as long as there may be a node.
+/// One call's diagnoses of the addresses that it tried. Retrying helps only while one of them may
+/// be a node.
 #[derive(Debug)]
 pub(super) struct Search {
     is_encrypted: bool,
@@ -22,7 +23,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// For a client that encrypts, or doesn't.
+    /// `is_encrypted`: the client uses TLS.
     pub(super) const fn new(is_encrypted: bool) -> Self {
         Self {
             is_encrypted,
@@ -81,7 +82,7 @@ impl Search {
         }
     }
 
-    /// Why it makes no sense to go on, once that is so at every one of so many addresses.
+    /// The error that ends the call, once none of the `addresses` addresses has a usable node.
     pub(super) fn end(&self, addresses: usize) -> Option<&Failed> {
         let is_everywhere = self.vain.len() >= addresses;
         self.vain

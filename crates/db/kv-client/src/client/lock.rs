@@ -170,7 +170,8 @@ impl Client {
         released.await.map(|response| response.released)
     }
 
-    /// Asks until there is an answer or the time is over. `request` says how long its answer may take.
+    /// Retries until there is an answer or `time_limit` has passed. `request` also returns the
+    /// timeout of an attempt.
     async fn call_lock<Q: Clone, R, F: Future<Output = Answer<R>>>(
         &self,
         time_limit: Duration,

@@ -8,7 +8,7 @@ use kv_proto::reason::{self, OUTCOME_KEY, OUTCOME_REJECTED};
 use stdx::error::chain;
 use tonic::{Code, ConnectError, Status};
 
-/// The reason of a [`Failed`] that no node gave: client and node don't believe each other.
+/// The reason of a [`Failed`] that the client sets itself: certificate verification failed.
 pub(super) const UNTRUSTED: &str = "UNTRUSTED";
 
 /// The outcome of a write.
@@ -24,7 +24,7 @@ pub enum Outcome<T> {
 }
 
 impl<T> Outcome<T> {
-    /// The same with another answer.
+    /// Maps the result of a committed write.
     pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Outcome<U> {
         match self {
             Self::Committed(answer) => Outcome::Committed(change(answer)),
@@ -78,7 +78,7 @@ impl Failed {
         }
     }
 
-    /// As [`new`](Self::new), of a call to this address: who can't be reached is named.
+    /// As [`new`](Self::new), but names the address if it is unreachable.
     pub(super) fn at(address: &str, status: &Status) -> Self {
         let failed = Self::new(status);
         match chain(status).find_map(|cause| cause.downcast_ref::<io::Error>()) {
@@ -111,7 +111,7 @@ impl fmt::Display for Failed {
 
 impl Error for Failed {}
 
-/// Whether a failed write certainly did nothing: the server says so, or was never reached.
+/// Whether a failed write was certainly not executed: the server reports so, or was never reached.
 pub(super) fn was_not_executed(status: &Status) -> bool {
     let said = status
         .metadata()
@@ -129,7 +129,7 @@ pub(super) fn was_not_sent(status: &Status) -> bool {
     chain(status).any(<dyn Error>::is::<ConnectError>)
 }
 
-/// Whether the same write may be executed if it is sent again.
+/// Whether a retry of the write may succeed.
 pub(super) fn may_work_later(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
 }

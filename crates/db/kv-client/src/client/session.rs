@@ -12,16 +12,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kv_proto::kv::v1 as pb;
 use parking_lot::Mutex;
 
-/// Sessions that wait for the next write; more are left to end by themselves.
+/// The most idle sessions that are kept. Further ones are left to expire.
 const FREE_MAX: usize = 1_024;
 
-/// A request that can have a name.
+/// A request that can carry an idempotency key.
 pub(super) trait Write: Clone {
-    /// Its name.
+    /// Its idempotency key.
     fn once(&mut self) -> &mut Option<pb::Once>;
     /// The lock that must be held.
     fn fence(&mut self) -> &mut Option<pb::Fence>;
-    /// The first key that it is about, which decides where the answer is kept.
+    /// Its first key, which determines the slot of the saved reply.
     fn first_key(&self) -> Bytes;
 }
 
@@ -31,13 +31,13 @@ pub(super) struct Sessions(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// What all of them begin with: no other client has it.
+    /// The prefix of all its session ids, unique to this client.
     id: Bytes,
     begun: AtomicU32,
     free: Mutex<Vec<Session>>,
 }
 
-/// One session, with the name of its next write.
+/// One session, with the idempotency key of its next write.
 #[derive(Debug)]
 pub(super) struct Session(pb::Once);
 
@@ -65,7 +65,7 @@ impl Sessions {
         })
     }
 
-    /// Gives a session back whose write, about this key, was sent once and has a known outcome.
+    /// Returns a session to the pool. Its write, to `key`, was sent once and has a known outcome.
     pub(super) fn give_back(&self, mut session: Session, key: Bytes) {
         session.0.sequence += 1;
         session.0.previous_key = key;
@@ -77,7 +77,7 @@ impl Sessions {
 }
 
 impl Session {
-    /// The name of the session's next write.
+    /// The idempotency key of the session's next write.
     pub(super) fn name(&self) -> pb::Once {
         self.0.clone()
     }
@@ -123,7 +123,8 @@ named! {
     TxnRequest: first_key_of_txn,
 }
 
-/// As the state machine finds it: of the first comparison, else of the first operation with a key.
+/// Matches the state machine: the key of the first comparison, else of the first operation with
+/// one.
 fn first_key_of_txn(request: &pb::TxnRequest) -> Option<Bytes> {
     use pb::operation::Operation;
     let key = |operation: &pb::Operation| match operation.operation.as_ref()? {

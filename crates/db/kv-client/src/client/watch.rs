@@ -11,7 +11,7 @@ use tonic::{Code, Status, Streaming};
 use super::channels::Target;
 use super::{BACKOFF, Client, Failed, kv_client};
 
-/// Nodes say something every 5 seconds.
+/// The idle timeout. Nodes send a message at least every 5 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// The changes of keys with a prefix, see [`Client::watch`].
@@ -19,23 +19,23 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 pub struct Watch {
     client: Client,
     prefix: Bytes,
-    /// How far each group is, by its number; none: with whatever comes next.
+    /// The position in each group, by group number. Empty: start with the next change.
     places: BTreeMap<u64, Place>,
     /// Identifies the cluster that `places` belong to; empty before the first answer.
     origin: Bytes,
     call: Option<(Target, Streaming<WatchResponse>)>,
-    /// Nodes without the history that is needed, one after the other.
+    /// The number of consecutive nodes that lacked the needed history.
     gone: usize,
 }
 
-/// How far a group is.
+/// The watch's position in one group.
 #[derive(Clone, Copy, Debug)]
 struct Place {
-    /// What is still missing begins with this revision.
+    /// The first revision that has not been fully delivered.
     from: u64,
-    /// So many changes of that revision are known already.
+    /// The number of that revision's changes already delivered.
     known: usize,
-    /// Changes at the begin of the present call that are known.
+    /// The number of duplicate changes to skip at the start of the current call.
     skip: usize,
 }
 
@@ -46,7 +46,7 @@ impl Place {
     }
 }
 
-/// The group that has everything if there is only one.
+/// The home group, which has all slots in an unsharded cluster.
 const HOME: u64 = 1;
 
 impl Client {
@@ -182,7 +182,7 @@ impl Watch {
         Ok(response.into_inner())
     }
 
-    /// Leaves out what an earlier call told, and notes how far this one is.
+    /// Drops the changes that an earlier call delivered, and advances the position.
     fn take(&mut self, mut answer: WatchResponse) -> WatchResponse {
         if !answer.origin.is_empty() {
             self.origin = answer.origin.clone();

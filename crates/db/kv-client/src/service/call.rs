@@ -12,7 +12,7 @@ use tonic::codegen::{Service, http};
 
 use super::users::Pass;
 
-/// Serves a call for as long as the pass is good.
+/// Serves a call until its admission is revoked.
 pub(super) async fn serve<S>(
     mut inner: S,
     request: http::Request<Body>,
@@ -29,21 +29,21 @@ where
     }
 }
 
-/// Returns when the pass is good no more, with the reason.
+/// Waits until the admission is revoked, and returns the reason.
 async fn end(mut pass: Pass) -> Status {
     let ended = pass.wait_for(Option::is_some).await;
     let refusal = ended.ok().and_then(|refusal| refusal.clone());
     refusal.unwrap_or_else(|| Status::unavailable("the service ends"))
 }
 
-/// Who speaks.
+/// The sender of a body.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Side {
     Request,
     Reply,
 }
 
-/// What one side says, until the pass is good no more.
+/// A request or response body that ends when the admission is revoked.
 struct Until {
     body: Body,
     side: Side,

@@ -24,7 +24,7 @@ const LOOK_PERIOD: Duration = Duration::from_millis(400);
 /// The timeout for admitting a new client.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A node that is silent for so long is left for another one.
+/// The timeout after which a request is retried at another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// After this long without an answer from the cluster, admissions end, because permissions may have
@@ -41,7 +41,7 @@ pub(super) type Pass = watch::Receiver<Option<Status>>;
 #[derive(Debug)]
 struct Shared {
     client: Client,
-    /// Of those who are here, by what is asked about them.
+    /// The admissions of active callers, by the digest of their admission request.
     passes: Mutex<HashMap<Digest, Pass>>,
 }
 
@@ -97,7 +97,7 @@ impl Users {
         Ok(pass)
     }
 
-    /// Asks again and again, for as long as the pass is used.
+    /// Rechecks an admission periodically while it is in use.
     async fn watch_over(
         self,
         question: AdmitRequest,

@@ -10,7 +10,7 @@ use crate::read::{Done, Results, meta};
 use crate::reply::Shape;
 use crate::spec::{Growth, Spec};
 
-/// The words after the time.
+/// Parses the options after the time.
 fn parse_condition(request: &Request<'_>) -> Result<ExpireCondition, CommandError> {
     let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
     for word in from(request, 3) {
@@ -110,7 +110,7 @@ fn date(results: &mut Results<'_>, key: &[u8]) -> Result<i64, CommandError> {
 }
 
 /// A key's time to live in milliseconds. It is counted from the node's estimate of cluster time,
-/// because the applied time stands still while nothing is written.
+/// because the applied time does not advance while nothing is written.
 fn time_left(results: &mut Results<'_>, key: &[u8]) -> Result<i64, CommandError> {
     let found = results.meta(key)?;
     Ok(deadline(found, |meta, time| {

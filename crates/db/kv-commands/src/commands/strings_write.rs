@@ -13,13 +13,13 @@ use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
 use crate::spec::{Growth, Spec};
 
-/// What follows the value of `SET` or the key of `GETEX`.
+/// The options after the value of `SET` or the key of `GETEX`.
 #[derive(Default)]
 struct Options<'a> {
     expiry: Option<Expiry>,
-    /// Which word set the expiry: a different one may not follow.
+    /// The option that set the expiry: a different one may not follow.
     word: Option<&'static str>,
-    /// When to write, and the word that said so: a different one may not follow.
+    /// The write's condition, and the option that set it: a different one may not follow.
     condition: Option<(&'static str, Condition<'a>)>,
     old: bool,
 }
@@ -71,7 +71,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Whether this word may follow what was said about the expiry: itself may, as in Redis.
+    /// Whether this expiry option is compatible with earlier ones. It may be repeated, as in Redis.
     fn may(&self, word: &str) -> bool {
         self.word.is_none_or(|known| known == word)
     }
@@ -92,7 +92,7 @@ fn comparison<'a>(word: &str, operand: &'a [u8]) -> Result<Match<'a>, CommandErr
     })
 }
 
-/// A digest as `DIGEST` answers it.
+/// Parses a digest in the format that `DIGEST` returns.
 fn parse_digest(text: &[u8]) -> Result<u64, CommandError> {
     let text = str::from_utf8(text).ok();
     let digits = text.filter(|text| text.len() == 16 && !text.starts_with('+'));
@@ -101,7 +101,7 @@ fn parse_digest(text: &[u8]) -> Result<u64, CommandError> {
         .ok_or_else(|| CommandError::fixed("ERR must be exactly 16 hexadecimal characters"))
 }
 
-/// A deadline in one of the four ways to write it; it must be above zero.
+/// Parses a deadline in one of its four forms. It must be positive.
 fn parse_deadline(unit: &str, number: &[u8], name: &str) -> Result<Deadline, CommandError> {
     let number = integer(number)?;
     let factor = if unit.starts_with("EX") { 1_000 } else { 1 };
