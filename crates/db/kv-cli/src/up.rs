@@ -286,7 +286,7 @@ async fn begin_groups(plan: &Plan) {
     }
 }
 
-/// Sets the cluster's lease policy, unless it is already in effect.
+/// Sets the cluster's lease policy. A failure is only printed.
 async fn choose_lease(policy: Policy, options: Result<Options>) {
     let chosen = async {
         let client = Client::new(&options?)?;

@@ -38,7 +38,7 @@ pub const FORMAT_VERSION: u8 = 1;
 
 /// Added to the rules of an entry that carries a calendar.
 pub const WITH_CALENDAR: u8 = 128;
-/// The first byte of an entry: which rules its commands follow. See [`Rules`].
+/// The first byte of an entry: the version of the rules that its commands follow. See [`Rules`].
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Rules {
     /// A key that is deleted and recreated restarts at version 1.
@@ -65,7 +65,7 @@ impl Rules {
 /// The bytes before the commands of a log entry's payload.
 pub const PAYLOAD_HEADER_BYTES: usize = 9;
 
-/// Encoded commands and how many they are.
+/// Encoded commands and their count.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Batch {
     // Invariant: exactly `count` well-formed commands.
@@ -74,13 +74,13 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// No commands.
+    /// An empty batch.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// No commands, and room for this many bytes of them.
+    /// An empty batch with capacity for this many bytes.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Self {
         let bytes = BytesMut::with_capacity(bytes);
@@ -145,7 +145,7 @@ impl Batch {
         self.count += 1;
     }
 
-    /// Adds a transaction whose two lists are encoded already; they take part as one command.
+    /// Adds a transaction whose two branches are already encoded. It counts as one command.
     pub fn push_transaction(&mut self, compares: &[Compare<'_>], then: &Self, otherwise: &Self) {
         self.bytes.put_u8(TRANSACTION);
         put_compares(&mut self.bytes, compares);
@@ -178,7 +178,7 @@ impl Batch {
         })
     }
 
-    /// Adds a command that [`Self::each`] gave.
+    /// Adds an encoded command, as returned by [`Self::each`].
     pub fn push_encoded(&mut self, command: &[u8]) {
         self.bytes.put_slice(command);
         self.count += 1;
@@ -272,7 +272,7 @@ pub fn begin_payload(buf: &mut BytesMut, now_ms: u64) {
     PayloadHeader { rules, stamp }.encode(buf);
 }
 
-/// Begins the payload of an entry that sets the calendar, too.
+/// Begins the payload of an entry that also sets the calendar.
 pub fn begin_payload_with_calendar(buf: &mut BytesMut, now_ms: u64, calendar_ahead_ms: i64) {
     let stamp = Stamp {
         now_ms,

@@ -59,7 +59,7 @@ pub enum Change<'a> {
     },
 }
 
-/// Changes in memory, one behind the other:
+/// Recorded changes, concatenated in memory:
 ///
 /// ```text
 /// kind u8 | version u64 | key length u32 | value length u32 | key | value
@@ -89,7 +89,7 @@ pub struct Recording {
     /// Keys that expired while their slots were migrating, and their versions. The group that ends
     /// up with the slots reports them.
     late: BTreeMap<Box<[u8]>, u64>,
-    /// Some may have expired before this began.
+    /// `late` may lack keys that expired before the recording began.
     is_unsure: bool,
     /// More changed than can be reported: see [`Effect::Reset`].
     is_lost: bool,
@@ -111,7 +111,7 @@ pub struct Touched {
 const VALUE_LENGTH_AT: usize = 1 + 8 + 4;
 const FRONT: usize = VALUE_LENGTH_AT + 4;
 
-/// Entries with at most [`SHARED_BYTES_MAX`] of changes share pieces of memory up to this size.
+/// Entries with at most [`SHARED_BYTES_MAX`] of changes share memory chunks of up to this size.
 const CHUNK_BYTES: usize = 64 << 10;
 const SHARED_BYTES_MAX: usize = CHUNK_BYTES / 16;
 
@@ -267,7 +267,7 @@ impl Recording {
         self.late = BTreeMap::new();
     }
 
-    /// From now on tells what becomes of these slots only.
+    /// From now on, reports only the changes of these slots.
     fn serve(&mut self, slots: &SlotSet) {
         self.served = Some(Box::new(slots.clone()));
         self.is_lost |= core::mem::take(&mut self.is_unsure) || self.late.len() > LATE_MAX;
@@ -376,7 +376,7 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// The key that changed; `None`: it concerns all of them.
+    /// The key that changed; `None` if the change concerns all keys.
     #[must_use]
     pub const fn key(&self) -> Option<&'a [u8]> {
         match *self {
@@ -563,7 +563,8 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.prefetch(keys);
     }
 
-    /// They are elsewhere, which is no change of these keys; or everything was removed.
+    /// Reports no per-key changes: the keys have migrated, or, if the slots are served, watches are
+    /// reset.
     fn remove_slots(&mut self, slots: &SlotSet, count_max: usize) -> Result<usize, Self::Error> {
         self.changes.touch_all(slots);
         let served = self.changes.served.as_ref();

@@ -8,9 +8,8 @@
 //! | command | opcode byte, then the fields in the order of its row in [`crate::types`] |
 //! | reply | tag byte, then the field |
 //!
-//! The first byte of whatever carries commands or replies (a log entry, a forwarded
-//! batch, its answer) is a format version; see [`crate::batch`]. Opcodes and tags are
-//! never reused.
+//! Every container of commands or replies (a log entry, a forwarded batch, its response) begins
+//! with a format version; see [`crate::batch`]. Opcodes and tags are never reused.
 //!
 //! Decoding never panics and never allocates more than a small multiple of its input.
 

@@ -144,7 +144,7 @@ impl Op {
     }
 }
 
-/// Runs when the time of [`Keyspace::set_alarm`] has come. The alarm is already cleared.
+/// Runs when the alarm of [`Keyspace::set_alarm`] is due. The alarm is already cleared.
 fn on_alarm(keyspace: &mut Keyspace<'_>, collection: Collection, key: &[u8]) -> Done {
     match keyspace.kind(key)? {
         Some(Kind::Hash) => hash::Hash::new(key, collection).expire(keyspace),

@@ -287,8 +287,7 @@ pub enum ExpireCondition {
     IfNone,
     /// If the key has a deadline (`XX`).
     IfSome,
-    /// If the key has a deadline and the new one is later (`GT`): no deadline is later
-    /// than any.
+    /// If the key has a deadline and the new one is later (`GT`). No deadline counts as infinite.
     IfLater,
     /// If the new deadline is sooner, or the key has none (`LT`).
     IfSooner,

@@ -35,7 +35,7 @@ impl Patch<'_> {
 pub struct Splice<'a> {
     /// The new first bytes.
     pub front: [u8; 2],
-    /// The bytes that are removed. They lie within the page, behind the front.
+    /// The bytes that are removed. They lie within the page, after `front`.
     pub range: Range<usize>,
     /// The bytes that replace them.
     pub bytes: &'a [u8],

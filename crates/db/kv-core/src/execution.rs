@@ -25,8 +25,8 @@ pub(crate) struct Execution<'t, T> {
 }
 
 impl<T: Table> Execution<'_, T> {
-    /// Writes a string, or removes it if its deadline has passed; its version, 0 if it
-    /// does not exist any more.
+    /// Writes a string, or removes it if its deadline has passed. Returns its version; 0 if
+    /// removed.
     pub(crate) fn store(
         &mut self,
         key: T::Key<'_>,
@@ -128,7 +128,7 @@ impl<T: Table> Execution<'_, T> {
         overwrite(self.table, self.versions, key, value)
     }
 
-    /// Removes a key; whether it existed.
+    /// Removes a key. Returns true if it existed.
     pub(crate) fn remove(&mut self, key: T::Key<'_>) -> Result<bool, T::Error> {
         if self.table.has_pages() {
             self.free_pages(key)?;
@@ -136,7 +136,7 @@ impl<T: Table> Execution<'_, T> {
         self.remove_record(key)
     }
 
-    /// The same without freeing a collection's pages.
+    /// Removes a key without freeing a collection's pages.
     pub(crate) fn remove_record(&mut self, key: T::Key<'_>) -> Result<bool, T::Error> {
         let removed = self.table.remove(key)?;
         if let (Some(version), Some(versions)) = (removed, &mut *self.versions) {
@@ -145,7 +145,7 @@ impl<T: Table> Execution<'_, T> {
         Ok(removed.is_some())
     }
 
-    /// What an expiry means at the entry's time.
+    /// Resolves an expiry against the entry's time.
     pub(crate) fn resolve(&self, expiry: Expiry) -> Result<NewDeadline, ReplyError> {
         let now_ms = self.time.now_ms();
         let at_ms = match expiry {
@@ -213,7 +213,7 @@ impl NewDeadline {
     }
 }
 
-/// Writes a string without deadline whatever was there before.
+/// Unconditionally writes a string without a deadline.
 #[inline]
 pub(crate) fn overwrite<T: Table>(
     table: &mut T,

@@ -1,21 +1,21 @@
 //! Decimal numbers with the precision of Redis on x86-64.
 //!
-//! `INCRBYFLOAT` computes in C's `long double`: 64 bits of mantissa, and prints with 17
-//! decimals. With Rust's `f64` (53 bits) 10.5 + 0.1 would print 10.59999999999999964
-//! where Redis prints 10.6. So the format is done in software: parse to the nearest
-//! 64-bit mantissa, add with one rounding, print exactly. It is also the same on every
-//! machine, which a replicated state machine needs anyway.
+//! `INCRBYFLOAT` computes in C's `long double`, with a 64-bit mantissa, and prints 17 decimals.
+//! With Rust's `f64` (53 bits) 10.5 + 0.1 would print 10.59999999999999964 where Redis prints 10.6.
+//! So the format is emulated in software: parse to the nearest 64-bit mantissa, add with one
+//! rounding, print exactly. The results are also identical on every machine, as a replicated state
+//! machine requires.
 
 mod big;
 
 use self::big::Big;
 use crate::limits::FLOAT_TEXT_BYTES_MAX;
 
-/// The exponent of the smallest number: it is a mantissa of 1 times 2 to this.
+/// The exponent of the smallest positive number, whose mantissa is 1.
 const EXPONENT_MIN: i32 = -16_445;
 /// The exponent of the largest numbers, with a full mantissa.
 const EXPONENT_MAX: i32 = 16_320;
-/// Decimal exponents beyond which every number overflows or vanishes.
+/// The decimal exponent beyond which every number overflows or underflows.
 const DECIMAL_EXPONENT_MAX: i64 = 10_000;
 
 /// A number in 80-bit extended precision.
@@ -29,8 +29,8 @@ enum Class {
     NotFinite,
 }
 
-/// Plus or minus mantissa times 2 to the exponent. The mantissa's top bit is set unless the
-/// number is tiny or zero.
+/// The value `±mantissa * 2^exponent`. The mantissa's top bit is set unless the number is subnormal
+/// or zero.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Parts {
     negative: bool,
@@ -42,9 +42,8 @@ impl Extended {
     /// Zero.
     pub const ZERO: Self = zero(false);
 
-    /// Reads what C's `strtold` reads, all of it, without leading space: a sign, digits
-    /// with a point, an exponent; hexadecimal; `inf`. Not `nan`, nor what overflows or
-    /// vanishes.
+    /// Parses the whole text as C's `strtold` does, without leading space: a sign, digits with a
+    /// point, an exponent; hexadecimal; `inf`. Rejects `nan`, overflow and underflow to zero.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > FLOAT_TEXT_BYTES_MAX {
@@ -220,7 +219,7 @@ fn parse_hexadecimal(negative: bool, text: &[u8]) -> Option<Extended> {
     finite_and_not_vanished(round(negative, top, shift + exponent, inexact))
 }
 
-/// The exponent behind the digits, 0 if there is none; `None` if something else is there.
+/// Parses the exponent after the digits: 0 if there is none, `None` if other text follows.
 fn parse_exponent(text: &[u8], letters: [u8; 2]) -> Option<i64> {
     let [letter, rest @ ..] = text else {
         return Some(0);
@@ -297,7 +296,7 @@ fn round(negative: bool, bits: u128, exponent: i32, inexact: bool) -> Extended {
     }
 }
 
-/// Shifts right a number whose top bit is 0; bits that fall off make the lowest bit 1.
+/// Right shift with a sticky bit: any bit shifted out sets the lowest bit. The top bit must be 0.
 fn shift_right_jamming(bits: u128, shift: u32) -> u128 {
     let shift = shift.min(127);
     let kept = bits >> shift;

@@ -51,8 +51,8 @@ fn match_token(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether the byte is in the class behind a `[`, and the class's length including its
-/// `]`. A class without an end ends with the pattern.
+/// Whether the byte is in the class after a `[`, and the class's length including its `]`. An
+/// unterminated class ends with the pattern.
 fn match_class(class: &[u8], byte: u8) -> (bool, usize) {
     let negated = class.first() == Some(&b'^');
     let mut at = usize::from(negated);

@@ -17,7 +17,7 @@ use crate::planted::{Planted, planted};
 /// The changes of one entry.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Revision {
-    /// The entry's place in the log.
+    /// The entry's log index.
     pub index: LogIndex,
     /// For [`crate::Change::all`]; never empty.
     pub changes: Bytes,
@@ -28,7 +28,7 @@ pub struct Revision {
 pub struct Piece {
     /// The entries that changed something, in order.
     pub revisions: Vec<Revision>,
-    /// Everything through here is in `revisions`.
+    /// All changes through this index are in `revisions`.
     pub through: LogIndex,
 }
 
@@ -38,7 +38,7 @@ pub struct Piece {
 pub struct UnresolvedPiece {
     from: LogIndex,
     bytes_max: usize,
-    /// With `revisions`, which follow them, at least the piece.
+    /// Compressed blocks. With `revisions`, which follow them, they cover at least the piece.
     blocks: Vec<Arc<Block>>,
     revisions: Vec<Retained>,
     through: LogIndex,
@@ -107,9 +107,9 @@ pub struct HistoryGone {
 #[derive(Clone, Debug)]
 pub struct History {
     bytes_max: u64,
-    /// The first revision that is known whole.
+    /// The first revision that is fully retained.
     first: LogIndex,
-    /// The last one that was applied.
+    /// The last applied revision.
     through: LogIndex,
     /// The revisions before `revisions`, which is then not empty.
     blocks: VecDeque<Arc<Block>>,
@@ -121,7 +121,7 @@ pub struct History {
 }
 
 impl History {
-    /// Begins behind the last applied entry.
+    /// An empty history that starts after the last applied entry.
     #[must_use]
     pub fn new(bytes_max: ByteSize, applied: LogIndex) -> Self {
         Self {
@@ -196,7 +196,7 @@ impl History {
         self.unresolved_since(from, bytes_max)?.resolve()
     }
 
-    /// The quick part of [`Self::since`].
+    /// The fast part of [`Self::since`].
     ///
     /// # Errors
     ///

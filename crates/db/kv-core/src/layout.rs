@@ -30,13 +30,13 @@ pub const KIND_RECORD: u8 = 1;
 /// The kind of an entry of the deadline index. Its key is the deadline, u64 BE, and a record's key.
 pub const KIND_DEADLINE: u8 = 2;
 
-/// The kind of the counts that spare an open from reading the records.
+/// The kind of the stored counts, which let the engine open without scanning the records.
 pub const KIND_SUMMARY: u8 = 3;
 
 /// The kind of the group's own state.
 pub const KIND_STATE: u8 = 255;
 
-/// The slot under which the group's own state lies.
+/// The slot under which the group's own state is stored.
 pub const STATE_SLOT: u16 = u16::MAX;
 
 /// The version of the value header.

@@ -11,8 +11,8 @@ pub const KEY_BYTES_MAX: usize = 65_536 - 64;
 /// writes it.
 pub const VALUE_BYTES_MAX: usize = (16 << 20) - (KEY_BYTES_MAX + 1_024);
 
-/// The longest encoded batch of commands, in bytes; also the longest log entry but for
-/// the entry's own header.
+/// The longest encoded batch of commands, in bytes; also the longest log entry, excluding its
+/// header.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// The most commands in one batch.
@@ -21,7 +21,7 @@ pub const BATCH_COMMANDS_MAX: usize = 1 << 16;
 /// The most keys that one `Delete` or `MultiPut` names.
 pub const COMMAND_KEYS_MAX: usize = 1 << 20;
 
-/// Bytes of values after which a page of a listing ends.
+/// The bytes of values at which a page of a listing is full.
 pub const LIST_BYTES_AIM: usize = 1 << 20;
 
 /// The most records in a page of a listing.
@@ -63,7 +63,7 @@ pub const WORKING_BYTES_MAX: usize = 256 << 20;
 /// The longest idempotency key.
 pub const REQUEST_NAME_BYTES_MAX: usize = 256;
 
-/// Saved replies of idempotent requests, and their bytes. A request beyond them is refused.
+/// The most saved replies of idempotent requests, and their bytes. Further requests are refused.
 pub const ANSWERS_MAX: u64 = 1 << 20;
 /// See [`ANSWERS_MAX`].
 pub const ANSWERS_BYTES_MAX: u64 = 256 << 20;
@@ -85,7 +85,7 @@ pub const LOCK_NAME_BYTES_MAX: usize = 1_024;
 /// The longest name of a lock's owner.
 pub const LOCK_OWNER_BYTES_MAX: usize = 256;
 
-/// Waiters for one lock.
+/// The most waiters for one lock.
 pub const LOCK_WAITERS_MAX: usize = 10_000;
 
 /// The limit on bytes of all held locks and their waiters: names, owners, and 48 for each. They are
@@ -101,7 +101,7 @@ pub const LOCK_TTL_MS_MAX: u64 = 24 * 3_600 * 1_000;
 /// The longest id of a cross-shard transaction.
 pub const PART_NAME_BYTES_MAX: usize = 512;
 
-/// Bytes of the prepared transactions of one group.
+/// The limit on bytes of one group's prepared transactions.
 pub const PARTS_BYTES_MAX: usize = 64 << 20;
 
 /// The most entries that one `XREADGROUP` delivers for the first time, or one `XAUTOCLAIM` claims.

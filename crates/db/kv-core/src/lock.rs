@@ -110,7 +110,7 @@ pub struct Passed {
     pub owner: Box<[u8]>,
 }
 
-/// An owner's position with respect to a lock.
+/// An owner's status for a lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Turn {
     /// It holds the lock with this token.
@@ -124,12 +124,12 @@ pub enum Turn {
 /// All locks that are held.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Locks {
-    /// The last token that was given.
+    /// The last fencing token issued.
     last: u64,
     held: BTreeMap<Box<[u8]>, Lock>,
-    /// When each of them ends.
+    /// The locks, ordered by expiry.
     ends: BTreeSet<(u64, Box<[u8]>)>,
-    /// What they count against [`LOCKS_BYTES_MAX`].
+    /// Their size, counted against [`LOCKS_BYTES_MAX`].
     bytes: usize,
     pub(crate) planted: Planted,
 }
@@ -146,12 +146,12 @@ struct Lock {
 struct Ticket {
     owner: Box<[u8]>,
     ttl_ms: u64,
-    /// When its owner's time to wait is over.
+    /// The end of its owner's wait.
     ends_ms: u64,
 }
 
 impl Lock {
-    /// Drops tickets; what they counted.
+    /// Removes the matching tickets, and returns the bytes that they were charged.
     fn forget_tickets(&mut self, are_over: impl Fn(&Ticket) -> bool) -> usize {
         let mut bytes = 0;
         self.queue.retain(|ticket| {
@@ -165,8 +165,8 @@ impl Lock {
     }
 }
 
-/// What is counted beside the bytes of names and owners, for a lock and for a ticket. More than their
-/// numbers take when they are encoded, so [`LOCKS_BYTES_MAX`] bounds that, too.
+/// The bytes charged for a lock or a ticket besides names and owners. This exceeds their encoded
+/// numbers, so [`LOCKS_BYTES_MAX`] also bounds the encoding.
 const OVERHEAD_BYTES: usize = 48;
 
 const fn cost(name: &[u8], owner: &[u8]) -> usize {
@@ -174,7 +174,7 @@ const fn cost(name: &[u8], owner: &[u8]) -> usize {
 }
 
 impl Locks {
-    /// When the next lock ends.
+    /// The earliest expiry of any lock.
     pub(crate) fn next_end(&self) -> Option<u64> {
         self.ends.first().map(|(ends_ms, _)| *ends_ms)
     }
@@ -189,7 +189,7 @@ impl Locks {
         })
     }
 
-    /// Where an owner stands.
+    /// Whether an owner holds the lock or waits for it.
     pub(crate) fn turn(&self, now_ms: u64, name: &[u8], owner: &[u8]) -> Turn {
         let Some(lock) = self.held.get(name) else {
             return Turn::Out;
@@ -202,7 +202,7 @@ impl Locks {
         place.map_or(Turn::Out, |before| Turn::Waits(before + 1))
     }
 
-    /// Takes the lock for an owner, or a place in the queue.
+    /// Acquires the lock for an owner, or queues the owner.
     pub(crate) fn acquire(
         &mut self,
         now_ms: u64,
@@ -256,7 +256,7 @@ impl Locks {
         Ok(Turn::Waits(lock.queue.len()))
     }
 
-    /// Holds a lock for longer, or as long as is said now.
+    /// Sets a lock to expire `ttl_ms` from now, which may be sooner than before.
     pub(crate) fn renew(
         &mut self,
         now_ms: u64,
@@ -351,12 +351,12 @@ impl Locks {
         self.ends.insert((ends_ms, name.into()));
     }
 
-    /// The last token that was given.
+    /// The last fencing token issued.
     pub(crate) const fn last_token(&self) -> u64 {
         self.last
     }
 
-    /// Gives tokens above this one from now on.
+    /// Ensures that later tokens are greater than this one.
     pub(crate) fn raise(&mut self, token: u64) {
         self.last = self.last.max(token);
     }
@@ -366,8 +366,9 @@ impl Locks {
         self.last == 0
     }
 
-    /// Appends the binary form: the last token, a count, and of each lock name, owner, token, end, a count
-    /// of tickets, and of each of them owner, time to hold the lock, end.
+    /// Appends the binary form: the last token and the number of locks. Each lock has its name,
+    /// owner, token, expiry and counted tickets; each ticket its owner, TTL and the end of its
+    /// wait.
     pub(crate) fn encode(&self, buf: &mut BytesMut) {
         put_number(buf, self.last);
         put_number(buf, self.held.len() as u64);
@@ -422,7 +423,7 @@ impl Locks {
     }
 }
 
-/// Above all before it, and at least the time's count.
+/// A token greater than all earlier ones, and at least the cluster time.
 const fn next_token(last: &mut u64, now_ms: u64) -> u64 {
     let next = last.saturating_add(1);
     *last = if next > now_ms { next } else { now_ms };

@@ -51,16 +51,16 @@ pub enum ApplyError<E> {
     Table(E),
 }
 
-/// The versions of [`StateMachine::encode`]'s format: without records of the system, and with them.
+/// The versions of [`StateMachine::encode`]'s format: without system records, and with them.
 const STATE_VERSION: u8 = 1;
 const STATE_WITH_SYSTEM: u8 = 2;
-/// The same with locks behind them, once there were any.
+/// Adds the locks, once any has been taken.
 const STATE_WITH_LOCKS: u8 = 3;
-/// The same while a backup is restored, with what is known of that behind them.
+/// Version 3 followed by the state of the restore in progress.
 const STATE_RESTORING: u8 = 4;
-/// With locks, and what the group knows of its slots behind them.
+/// Version 3 followed by the group's slot state.
 const STATE_WITH_SLOTS: u8 = 5;
-/// The same, with a write barrier and its part of a restore behind them, while there is one of the two.
+/// Version 5 followed by the write barrier and the group's part of a restore, while either exists.
 const STATE_AMID_OTHERS: u8 = 6;
 /// Version 6 followed by the slot locks, while a transaction holds any.
 const STATE_WITH_SLOT_LOCKS: u8 = 7;
@@ -74,15 +74,15 @@ pub struct StateMachine {
     system: SystemRecords,
     /// Shared with a checkpoint that is being written.
     locks: Arc<Locks>,
-    /// A backup that is being restored.
+    /// The restore in progress.
     restoring: Option<Box<Restoring>>,
-    /// `None` in a group that has all slots, and always had. Shared as the locks are.
+    /// `None` in a group that has always had all slots. Shared with checkpoints, like the locks.
     shards: Option<Arc<Shards>>,
 }
 
 impl StateMachine {
-    /// A state machine that has only seen entries of [`Rules::First`]: its count is `now_ms`, and
-    /// its calendar the same.
+    /// A state machine that has only seen entries of [`Rules::First`]: its count and its calendar
+    /// are both `now_ms`.
     #[must_use]
     pub fn new(now_ms: u64) -> Self {
         Self {
@@ -91,7 +91,7 @@ impl StateMachine {
         }
     }
 
-    /// A state machine without state at a time, for commands that run outside the log.
+    /// An empty state machine at a given time, for commands that run outside the log.
     pub(crate) fn at(time: ClusterTime) -> Self {
         Self {
             time,
@@ -99,10 +99,12 @@ impl StateMachine {
         }
     }
 
-    /// Appends the binary form: version u8, count, calendar ahead of it i64, whether there are
-    /// versions u8, versions; from version 2 on the system records, from 3 on the locks, in version
-    /// 4 the restore in progress, in version 5 the group's slot state, in version 6 that and the
-    /// state of cluster-wide operations, in version 7 also the slot locks.
+    /// Appends the binary form: version u8, count, calendar offset i64, whether there are key
+    /// versions u8, key versions.
+    ///
+    /// From version 2 on the system records follow, and from 3 on the locks. Version 4 adds the
+    /// restore in progress, version 5 the group's slot state, version 6 that and the state of
+    /// cluster-wide operations, and version 7 also the slot locks.
     pub fn encode(&self, buf: &mut BytesMut) {
         let has_locks = self.is_restoring() || self.shards.is_some() || !self.locks.is_unused();
         let has_system = has_locks || !self.system.is_untouched();
@@ -216,7 +218,7 @@ impl StateMachine {
         self.time
     }
 
-    /// The records of the system.
+    /// The system records.
     #[must_use]
     pub const fn system(&self) -> &SystemRecords {
         &self.system
@@ -234,7 +236,7 @@ impl StateMachine {
         self.locks.get(name)
     }
 
-    /// An owner's position for a lock.
+    /// An owner's status for a lock.
     #[must_use]
     pub fn turn(&self, name: &[u8], owner: &[u8]) -> Turn {
         self.locks.turn(self.time.now_ms(), name, owner)
@@ -251,8 +253,8 @@ impl StateMachine {
         Arc::make_mut(&mut self.locks).planted = planted;
     }
 
-    /// Takes the header off an entry's payload and moves the time forward. Call
-    /// [`Self::expire`] until nothing is left before the first command.
+    /// Takes the header off an entry's payload and advances the time. Before the first command,
+    /// call [`Self::expire`] until nothing is left.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! Redis-compatible parsing and formatting of numbers.
 
-/// Reads a whole number as Redis's `string2ll`: an optional minus and digits, nothing
-/// else, no leading zeros, within 64 bits.
+/// Parses an integer as Redis's `string2ll` does: an optional minus and digits only, without
+/// leading zeros, within 64 bits.
 #[must_use]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
@@ -27,7 +27,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// A whole number's decimal text.
+/// Formats an integer in decimal.
 #[must_use]
 pub fn format_i64(number: i64) -> String {
     number.to_string()

@@ -38,10 +38,10 @@ pub struct RequestName<'a> {
     pub keep_ms: u64,
 }
 
-/// What the keys of answers begin with. The tag behind it sends them to a slot.
+/// The key prefix of saved replies. The hash tag after it selects their slot.
 const PREFIX: &[u8] = b"\0{";
 
-/// The bytes of an answer's key before the name.
+/// The bytes of a saved reply's key before the idempotency key.
 const FRONT: usize = PREFIX.len() + 3;
 
 /// The key of a saved reply. Every idempotent request needs several, so typical ones do not
@@ -66,7 +66,7 @@ pub fn may_be_answer(key: &[u8]) -> bool {
     name_in(key).is_some()
 }
 
-/// The name in such a key.
+/// The idempotency key within a saved reply's key.
 #[inline]
 #[must_use]
 pub fn name_in(key: &[u8]) -> Option<&[u8]> {

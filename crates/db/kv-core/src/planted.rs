@@ -3,7 +3,7 @@
 //! They are compiled only with the feature `planted`. Each is one condition beside the correct
 //! code. Without the feature, [`planted!`] is the constant `false` and is compiled out.
 
-/// Which bug is planted: never one without the feature.
+/// The planted bug: always none without the feature.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Planted {
     /// The bug, if any.
@@ -11,11 +11,11 @@ pub struct Planted {
     pub bug: Option<PlantedBug>,
 }
 
-/// A bug that a database had, or might well have.
+/// A bug that a real database had, or plausibly could have.
 #[cfg(feature = "planted")]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum PlantedBug {
-    /// A fence holds if its token is not above the lock's: the wrong way round.
+    /// The fencing check is reversed: a token passes if it is not above the lock's.
     OldTokensPass,
     /// A waiter gets the lock although its wait has timed out.
     LateWaiters,
@@ -23,13 +23,13 @@ pub enum PlantedBug {
     SessionsNotInSnapshots,
     /// All sessions share one saved reply.
     AnswerOfAnother,
-    /// A transaction ends at its first command that is refused, and what it did before stays.
+    /// A transaction stops at its first refused command, and keeps its earlier writes.
     HalfTransaction,
     /// A watch silently skips changes that are no longer retained.
     WatchSkipsCompacted,
 }
 
-/// Whether a bug is to be shown; the constant `false` without the feature.
+/// Whether a bug is planted; the constant `false` without the feature.
 macro_rules! planted {
     ($planted:expr, $bug:ident) => {{
         let planted: $crate::planted::Planted = $planted;

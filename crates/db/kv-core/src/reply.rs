@@ -76,7 +76,7 @@ impl Reply {
 /// Why a command was refused. A refused command changes nothing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ReplyError {
-    /// The value is not a whole number of 64 bits.
+    /// The value is not a 64-bit integer.
     #[error("value is not an integer or out of range")]
     NotAnInteger,
     /// The value or the increment is not a decimal number.

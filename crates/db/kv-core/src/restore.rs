@@ -60,7 +60,7 @@ pub enum RestoreStep<'a> {
         /// The number of records in the backup.
         count: u64,
     },
-    /// Gives up and leaves the cluster empty. Reply: `Ok`, or `Nil` as above.
+    /// Aborts the restore and leaves the cluster empty. Reply: `Ok`, or `Nil` as above.
     Abandon,
     /// Begins in one of several groups. Reply: as `Begin`; or `Nil` while a migration or
     /// cross-shard transaction is in flight, or another restore is sealed.

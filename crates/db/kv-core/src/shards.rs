@@ -64,9 +64,9 @@ pub struct Shift<'a> {
 pub enum ShiftStep<'a> {
     /// Initializes a new group without slots. A group without this step has all slots.
     Found,
-    /// Slots are coming.
+    /// Begins an incoming migration.
     Open {
-        /// Which ones.
+        /// The migrating slots.
         slots: SlotSet,
     },
     /// Delivers records of these slots, and names deleted keys.
@@ -78,7 +78,7 @@ pub enum ShiftStep<'a> {
         now_ms: u64,
         /// Records for [`crate::layout::take_record`].
         records: &'a [u8],
-        /// Keys.
+        /// The deleted keys.
         gone: Vec<&'a [u8]>,
     },
     /// All records have arrived.
@@ -86,14 +86,14 @@ pub enum ShiftStep<'a> {
         /// The slots' version floors: new keys must start above them.
         versions: Vec<(u16, u64)>,
     },
-    /// The slots belong to this group.
+    /// The target starts serving the slots.
     Take,
     /// Stops serving the slots. Reply: `Integer` 0 while some of their keys are locked: try again.
     Freeze {
-        /// Which ones.
+        /// The migrating slots.
         slots: SlotSet,
     },
-    /// The slots stay.
+    /// Aborts the migration: the source serves the slots again.
     Thaw,
     /// Drops the records of slots that another group owns. Reply: `Integer`, the number dropped, if
     /// more remain.
@@ -118,14 +118,14 @@ pub enum PartStep<'a> {
     /// Prepares: locks the keys. Reply: `Integer` 1 if the part's compares hold, else 0; or, if it
     /// ran before, `Nil`.
     Hold {
-        /// The slot that remembers the decision.
+        /// The slot that records the decision.
         decider: u16,
         /// The part.
         part: Box<Transaction<'a>>,
     },
     /// Records the decision, unless one exists. Reply: `Integer`, the recorded [`Decision`].
     Decide {
-        /// The slot that remembers it.
+        /// The slot that records it.
         slot: u16,
         /// The decision to record, unless one exists.
         decision: Decision,
@@ -160,16 +160,16 @@ pub enum PartStep<'a> {
         slot: u16,
         /// The decision.
         decision: Decision,
-        /// For how long, in milliseconds.
+        /// How long the reply is saved, in milliseconds.
         keep_ms: u64,
     },
     /// All parts have finished, so the decision is no longer needed. Reply: `Ok`.
     Forget {
-        /// The slot that remembers it.
+        /// The slot that records it.
         slot: u16,
     },
-    /// Begins a write barrier: no new part is prepared here for a while. Reply: `Integer`, how many
-    /// aren't finished; `Held` during another barrier.
+    /// Begins a write barrier: no new part is prepared here for a while. Reply: `Integer`, the
+    /// number of unfinished parts; `Held` during another barrier.
     Settle {
         /// The timeout, in milliseconds.
         for_ms: u64,
@@ -266,9 +266,9 @@ impl Decision {
 /// A cross-shard transaction that a group has prepared.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct HeldPart {
-    /// The command's name.
+    /// The transaction's id.
     pub id: Box<[u8]>,
-    /// The slot that remembers the decision.
+    /// The slot that records the decision.
     pub decider: u16,
     /// The slot of the part's first key.
     pub slot: u16,
@@ -296,7 +296,7 @@ pub struct Underway {
     pub id: u64,
     /// Its slots.
     pub slots: SlotSet,
-    /// How far it is.
+    /// Its phase.
     pub phase: Phase,
 }
 
@@ -304,11 +304,11 @@ pub struct Underway {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum Phase {
-    /// Records are coming.
+    /// The target is receiving records.
     Coming = 1,
     /// All records have arrived.
     Sealed = 2,
-    /// The slots are served no more.
+    /// The source has stopped serving the slots.
     Frozen = 3,
     /// Their records are being removed.
     Going = 4,

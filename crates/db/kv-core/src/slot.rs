@@ -107,7 +107,7 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Two bytes that belong to a slot and can stand in a hash tag.
+/// A two-byte hash tag that maps to a slot.
 #[must_use]
 pub(crate) fn tag_of(slot: u16) -> [u8; 2] {
     // A table of all would be slower: most look-ups in it would wait for memory.
@@ -122,7 +122,7 @@ pub(crate) fn tag_of(slot: u16) -> [u8; 2] {
     }
 }
 
-/// The two bytes whose CRC this is: the calculation backwards.
+/// The two bytes that have this CRC, found by running it backwards.
 fn without_two_bytes(mut crc: u16) -> u16 {
     for _ in 0..16 {
         // Without a branch, which would be mispredicted every other time.

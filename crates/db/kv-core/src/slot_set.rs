@@ -9,7 +9,7 @@ use crate::wire::{DecodeError, put_number, take_number};
 
 const WORDS: usize = SLOT_COUNT as usize / 64;
 
-/// Some of the hash slots.
+/// A set of hash slots.
 #[derive(Clone, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct SlotSet(Box<[u64; WORDS]>);
 
@@ -26,7 +26,7 @@ impl SlotSet {
         Self(Box::new([u64::MAX; WORDS]))
     }
 
-    /// Whether a slot is among them.
+    /// Whether the set contains a slot.
     #[inline]
     #[must_use]
     pub fn contains(&self, slot: u16) -> bool {
@@ -44,13 +44,13 @@ impl SlotSet {
         self.0[usize::from(slot / 64)] &= !(1 << (slot % 64));
     }
 
-    /// How many they are.
+    /// The number of slots.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
@@ -104,7 +104,7 @@ impl SlotSet {
         ranges
     }
 
-    /// The first slot from `from` on that is among them, or that isn't.
+    /// The first slot from `from` on whose membership equals `is_here`.
     fn seek(&self, from: u16, is_here: bool) -> Option<u16> {
         let others = if is_here { 0 } else { u64::MAX };
         let mut wanted = u64::MAX << (from % 64);
@@ -177,7 +177,7 @@ impl FromIterator<u16> for SlotSet {
     }
 }
 
-/// As people write it: `0-8191,9000`.
+/// Formats the set as ranges: `0-8191,9000`.
 impl fmt::Display for SlotSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (nth, (first, last)) in self.ranges().into_iter().enumerate() {
@@ -198,7 +198,7 @@ impl fmt::Debug for SlotSet {
     }
 }
 
-/// Why a text names no slots.
+/// The error for text that is not a list of slots.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
     "`{0}` names no slots: write `12182`, `0-8191` or several with commas between them; the last slot is 16383"

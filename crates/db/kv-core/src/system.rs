@@ -18,11 +18,11 @@ use crate::wire::{DecodeError, put_number, put_string, take_number, take_string}
 /// The name prefix of cluster-specific records, such as slot configurations, which a restored
 /// cluster does not inherit.
 pub const SHARDS: &[u8] = b"shards";
-/// where nodes are reached,
+/// The cluster-specific prefix of the nodes' listener addresses.
 pub const DOORS: &[u8] = b"doors/";
-/// which nodes hold read leases,
+/// The cluster-specific prefix of the roster of nodes that hold read leases.
 pub const LEASES: &[u8] = b"leases/";
-/// and what became of restores.
+/// The cluster-specific prefix of the outcomes of restores.
 pub const RESTORES: &[u8] = b"restores/";
 
 /// The prefix of loaded scripts and function libraries, which backups include.
@@ -80,7 +80,7 @@ impl SystemRecords {
         from.take_while(move |(name, _)| name.starts_with(prefix))
     }
 
-    /// Those that a cluster made from a backup is to have.
+    /// The records that a cluster restored from a backup inherits.
     pub(crate) fn portable(&self) -> Self {
         let is_portable = |name: &[u8]| {
             let local = [SHARDS, DOORS, LEASES, RESTORES];
@@ -200,8 +200,8 @@ impl SystemRecords {
     }
 }
 
-/// Everything of a change: a count, name and version of each record that must be as expected; a
-/// count, name, and the value behind 1 or nothing behind 0 of each that is written.
+/// Encodes a change: the counted names and versions of the expected records, then the counted
+/// writes, each a name followed by 1 and the value, or by 0 for a removal.
 pub(crate) fn put_change(buf: &mut BytesMut, change: &SystemChange<'_>) {
     put_number(buf, change.expected.len() as u64);
     for (name, version) in &change.expected {

@@ -28,7 +28,7 @@ pub struct Record<'a> {
 /// An error means that the storage failed: the current entry may be partly applied, and the replica
 /// must stop.
 pub trait Table {
-    /// A key with whatever the table wants to compute only once (its slot, its hash).
+    /// A key with any data that the table precomputes, such as its slot and hash.
     type Key<'k>: Copy;
 
     /// Why the storage failed.
@@ -166,7 +166,7 @@ pub trait Table {
         first: impl FnOnce() -> u64,
     ) -> Result<u64, Self::Error>;
 
-    /// Removes a record; its version, if there was one.
+    /// Removes a record, and returns its version if it existed.
     ///
     /// # Errors
     ///
@@ -192,9 +192,9 @@ pub trait Table {
     /// When the storage can't be written.
     fn clear(&mut self) -> Result<(), Self::Error>;
 
-    /// Removes up to `count_max` records whose deadline is at or before `now_ms`; how
-    /// many it removed. Less than `count_max` means that none is left. `removed` is told
-    /// the key, the slot and the version of each.
+    /// Removes up to `count_max` records whose deadline is at or before `now_ms`, and returns their
+    /// number. Less than `count_max` means that none is left. `removed` is called with the key,
+    /// slot and version of each.
     ///
     /// # Errors
     ///

@@ -35,7 +35,7 @@ pub struct ClusterTime {
 pub struct Stamp {
     /// The count when the leader made the entry.
     pub now_ms: u64,
-    /// How far the calendar is ahead of the count from here on, if that changes.
+    /// The calendar's new offset from the count, if it changes.
     pub calendar_ahead_ms: Option<i64>,
 }
 
@@ -55,7 +55,7 @@ impl ClusterTime {
         self.now_ms
     }
 
-    /// The calendar less the count.
+    /// The calendar's offset from the count.
     #[must_use]
     pub const fn calendar_ahead_ms(self) -> i64 {
         self.calendar_ahead_ms
@@ -98,7 +98,7 @@ impl ClusterTime {
         deadline_ms.saturating_add_signed(shift_ms).max(1)
     }
 
-    /// Goes on to an entry's time.
+    /// Advances to an entry's timestamp.
     pub(crate) fn advance(&mut self, stamp: Stamp) {
         self.now_ms = self.now_ms.max(stamp.now_ms);
         if let Some(ahead_ms) = stamp.calendar_ahead_ms {

@@ -21,23 +21,23 @@ use crate::time::ClusterTime;
 /// The interval at which nodes exchange clock reports, and leaders check the calendar.
 pub const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
-/// How far the calendar may be from what a majority agrees on before it is corrected. Messages that
-/// take long make others' clocks look late by as much.
+/// The calendar's largest deviation from the agreed date before it is corrected. Message delays
+/// make other nodes' clocks appear late by the length of the delay.
 pub const CALENDAR_ERROR_MS: i64 = 500;
 
 /// The clock offset beyond which a node is reported.
 pub const ASTRAY_MS: u64 = 1_000;
 
-/// Reports compared: the one that came fastest is the truest.
+/// The number of recent reports that are compared. The least delayed one is the most accurate.
 const REPORTS_KEPT: usize = 4;
 
-/// A node that said nothing for so long has no say.
+/// Reports older than this are ignored.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// A node's clock readings, as sent to its peers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ClockReport {
-    /// Its time of day, in milliseconds since 1970.
+    /// Its wall clock, in milliseconds since 1970.
     pub date_ms: u64,
     /// The count, if it knows it.
     pub count_ms: Option<u64>,
@@ -45,7 +45,7 @@ pub struct ClockReport {
     pub leads: bool,
 }
 
-/// The last few differences of another clock to one's own.
+/// The last few offsets of another clock from this node's.
 #[derive(Clone, Debug, Default)]
 struct Differences(VecDeque<i64>);
 
@@ -57,7 +57,7 @@ impl Differences {
         self.0.push_back(difference_ms);
     }
 
-    /// Delays only ever make a clock look late.
+    /// The most accurate offset: delays only ever make a clock appear late.
     fn truest(&self) -> i64 {
         self.0.iter().copied().max().unwrap_or_default()
     }
@@ -65,28 +65,28 @@ impl Differences {
 
 #[derive(Clone, Debug)]
 struct Peer {
-    /// Its time of day less this node's monotonic clock.
+    /// The offsets of its wall clock from this node's monotonic clock.
     dates: Differences,
     heard: Instant,
 }
 
-/// One node's knowledge of the time.
+/// One node's estimate of cluster time.
 #[derive(Clone, Debug)]
 pub struct Timekeeper {
     node: NodeId,
-    /// The count less this node's monotonic clock.
+    /// The count's offset from this node's monotonic clock.
     ahead_ms: i64,
-    /// Whether that comes from a leader; otherwise uncounted time has passed.
+    /// Whether that offset comes from a leader; otherwise uncounted time has passed.
     in_step: bool,
     leads: bool,
-    /// What the last leader's count was ahead.
+    /// The last leader, and the offsets of its count.
     leader: Option<(NodeId, Differences)>,
     peers: BTreeMap<NodeId, Peer>,
-    /// Nodes that speak to this one, and not of their clocks: of an earlier version.
+    /// Peers that send no clock reports, because they run an earlier version.
     silent: BTreeSet<NodeId>,
 }
 
-/// What a majority agrees on.
+/// The interval of dates that a majority agrees on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Agreed {
     reached_ms: i64,
@@ -94,7 +94,7 @@ struct Agreed {
 }
 
 impl Timekeeper {
-    /// A node that starts with the time that it had applied.
+    /// Starts from the node's last applied time.
     #[must_use]
     pub fn new(node: NodeId, now: Instant, applied: ClusterTime) -> Self {
         Self {
@@ -108,20 +108,20 @@ impl Timekeeper {
         }
     }
 
-    /// The count, as far as this node knows.
+    /// This node's estimate of the count.
     #[must_use]
     pub fn now_ms(&self, now: Instant) -> u64 {
         unsigned(millis(now) + self.ahead_ms)
     }
 
-    /// When the count will be `count_ms`; now if it is already.
+    /// The instant at which the count reaches `count_ms`; `now` if it already has.
     #[must_use]
     pub fn when(&self, now: Instant, count_ms: u64) -> Instant {
         let left = count_ms.saturating_sub(self.now_ms(now));
         now.after(Duration::from_millis(left))
     }
 
-    /// An entry with this time was applied.
+    /// Records the time of an applied entry.
     pub fn applied(&mut self, now: Instant, time: ClusterTime) {
         self.ahead_ms = self.ahead_ms.max(signed(time.now_ms()) - millis(now));
     }
@@ -183,8 +183,8 @@ impl Timekeeper {
         self.in_step
     }
 
-    /// This node leads: from now on its count is the cluster's. If no leader counted for a while,
-    /// the elapsed time is what a majority's clocks agree on.
+    /// Called when this node becomes leader: its count is now the cluster's. If no leader counted
+    /// for a while, the elapsed time is what a majority's clocks agree on.
     pub fn lead(
         &mut self,
         now: Instant,
@@ -205,7 +205,7 @@ impl Timekeeper {
         self.leads = true;
     }
 
-    /// This node doesn't lead any more.
+    /// Called when this node stops leading.
     pub fn follow(&mut self) {
         self.leads = false;
         self.leader = None;
@@ -256,7 +256,7 @@ impl Timekeeper {
             .chain([(self.node, signed(date_ms))])
     }
 
-    /// `None` if fewer than a majority are known.
+    /// The agreed interval; `None` if the clocks of fewer than a majority are known.
     fn agreed(&self, now: Instant, date_ms: u64, voters: &BTreeSet<NodeId>) -> Option<Agreed> {
         let dates = self.dates(now, date_ms);
         let mut dates: Vec<i64> = dates
@@ -280,7 +280,7 @@ impl Agreed {
     }
 }
 
-/// Half of what fits, so that sums and differences always do.
+/// Small enough that sums and differences cannot overflow.
 const MILLIS_MAX: i64 = i64::MAX / 4;
 
 fn signed(millis: u64) -> i64 {
@@ -301,7 +301,7 @@ mod tests {
 
     const NOW: Instant = Instant::from_nanos(5_000_000_000);
 
-    /// What a majority of so many voters agrees on; the first date is this node's own.
+    /// The agreed interval among `voters` voters. The first date is this node's own.
     fn agreed(voters: u64, dates: &[u64]) -> Option<(i64, i64)> {
         let mut timekeeper = Timekeeper::new(NodeId::new(1), NOW, ClusterTime::default());
         for (id, date_ms) in (2..).zip(&dates[1..]) {

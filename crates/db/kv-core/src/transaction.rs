@@ -70,7 +70,7 @@ pub struct Compare<'a> {
     pub with: Operand<'a>,
 }
 
-/// What a key is compared with.
+/// The right-hand side of a comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Operand<'a> {
     /// Its version; that of a key that doesn't exist is 0.

@@ -16,19 +16,19 @@ const PAGE_SLOTS: u16 = 64;
 
 type Page = [u64; PAGE_SLOTS as usize];
 
-/// What is remembered of the versions of removed keys.
+/// The version floors, which summarize the versions of removed keys.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Versions {
     /// The highest version that any key ever had.
     peak: u64,
-    /// What all slots count on from at least: the peak when everything was removed.
+    /// The floor that all slots share: the peak when the keyspace was last cleared.
     base: u64,
     /// The highest removed version of each slot. A page exists only if it has one above 0.
     removed: Vec<Option<Box<Page>>>,
 }
 
 impl Versions {
-    /// What is known when the highest version of all existing keys is `peak`.
+    /// The initial state, given that the highest version of all existing keys is `peak`.
     pub(crate) fn since(peak: u64) -> Self {
         Self {
             peak,
@@ -92,14 +92,14 @@ impl Versions {
         self.removed = Vec::new();
     }
 
-    /// The highest version that is known of.
+    /// The highest known version.
     pub(crate) fn highest(&self) -> u64 {
         let removed = self.known().map(|(_, version)| version).max().unwrap_or(0);
         self.peak.max(self.base).max(removed)
     }
 
-    /// What is known when all records are those of a backup, which knew `backup`. Their versions
-    /// were raised by `above`, and reach up to `peak`.
+    /// The state after restoring a backup whose own state was `backup`. The restored versions were
+    /// raised by `above`, and reach up to `peak`.
     pub(crate) fn restored(self, backup: Option<Self>, above: u64, peak: u64) -> Self {
         let mut restored = backup.unwrap_or_default();
         restored.base += above;

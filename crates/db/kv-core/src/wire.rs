@@ -8,13 +8,13 @@ use crate::slot::SLOT_COUNT;
 /// Malformed input.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum DecodeError {
-    /// The bytes end too early.
+    /// The input is truncated.
     #[error("the bytes end inside {what}")]
     Truncated {
         /// What was being read.
         what: &'static str,
     },
-    /// A number that has no meaning here, perhaps of a newer version.
+    /// An unknown tag or number, perhaps of a newer version.
     #[error("unknown {what} {value}")]
     Unknown {
         /// What was being read.
@@ -35,7 +35,7 @@ pub enum DecodeError {
     /// Bytes after the end.
     #[error("{count} bytes too many")]
     Trailing {
-        /// How many.
+        /// Their number.
         count: usize,
     },
 }
@@ -149,8 +149,8 @@ pub(crate) fn take_bool(input: &mut &[u8]) -> Result<bool, DecodeError> {
     }
 }
 
-/// A count of things of which each takes at least one byte, so that a lie about it
-/// can't allocate more than the input's own length.
+/// Decodes a count of items that take at least one byte each, so that a false count cannot allocate
+/// more than the input's length.
 pub(crate) fn take_count(input: &mut &[u8], what: &'static str) -> Result<usize, DecodeError> {
     let count = take_number(input, what)?;
     match usize::try_from(count) {
@@ -178,7 +178,7 @@ pub(crate) fn take_slot(input: &mut &[u8]) -> Result<u16, DecodeError> {
     }
 }
 
-/// The error for a tag or opcode that has no meaning here.
+/// The error for an unknown tag or opcode.
 pub(crate) fn unknown(what: &'static str, value: u8) -> DecodeError {
     let value = u64::from(value);
     DecodeError::Unknown { what, value }

@@ -8,7 +8,8 @@ use kv_proto::reason::{self, OUTCOME_KEY, OUTCOME_REJECTED};
 use stdx::error::chain;
 use tonic::{Code, ConnectError, Status};
 
-/// The reason of a [`Failed`] that the client sets itself: certificate verification failed.
+/// The reason that the client itself gives a [`Failed`] if TLS with a trusted peer cannot be set
+/// up.
 pub(super) const UNTRUSTED: &str = "UNTRUSTED";
 
 /// The outcome of a write.

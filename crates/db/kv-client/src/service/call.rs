@@ -36,7 +36,7 @@ async fn end(mut pass: Pass) -> Status {
     refusal.unwrap_or_else(|| Status::unavailable("the service ends"))
 }
 
-/// The sender of a body.
+/// The direction of a body.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Side {
     Request,

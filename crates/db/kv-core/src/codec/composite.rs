@@ -141,7 +141,7 @@ fn take_meta(input: &mut &[u8]) -> Result<Meta, DecodeError> {
     })
 }
 
-/// Takes something off the front that keeps nothing of the bytes.
+/// Decodes a value that does not borrow from the input, and advances past it.
 fn take<T>(
     input: &mut Bytes,
     take: impl FnOnce(&mut &[u8]) -> Result<T, DecodeError>,

@@ -8,7 +8,7 @@ use crate::opcode::{FENCED, ONCE, RESTORE};
 use crate::types::locks::{NAME, TOKEN};
 use crate::wire::{DecodeError, Field as _, put_number, put_string};
 
-/// Everything but the command.
+/// Encodes the fields that precede the command.
 pub(crate) fn put_fence(buf: &mut BytesMut, fence: Fence<'_>) {
     buf.put_u8(FENCED);
     put_string(buf, fence.name);

@@ -10,7 +10,7 @@ use crate::opcode::{ONCE, RESTORE, SYSTEM};
 use crate::slot::SLOT_COUNT;
 use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
-/// Everything but the command.
+/// Encodes the fields that precede the command.
 pub(crate) fn put_name(buf: &mut BytesMut, name: RequestName<'_>) {
     buf.put_u8(ONCE);
     put_request(buf, name);

@@ -120,7 +120,7 @@ pub fn check_records(mut records: &[u8]) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Whether a record is an answer as `once` keeps them, which relies on it.
+/// Whether a record is a well-formed saved reply, which `once` relies on.
 fn check_answer(key: &[u8], version: u64, mut value: &[u8]) -> bool {
     let has_sequence = take_number(&mut value, "a sequence number").is_ok();
     let reply = Reply::decode(&mut Bytes::copy_from_slice(value));

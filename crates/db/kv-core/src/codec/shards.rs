@@ -263,7 +263,7 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
     Ok(Part { id, step })
 }
 
-/// A version from which others count on.
+/// Decodes a version, bounded so that later increments cannot overflow.
 fn take_version(input: &mut &[u8]) -> Result<u64, DecodeError> {
     let value = take_number(input, "a version")?;
     if value > NUMBER_MAX {
@@ -273,7 +273,7 @@ fn take_version(input: &mut &[u8]) -> Result<u64, DecodeError> {
     Ok(value)
 }
 
-/// Bytes that begin with a reply.
+/// Decodes a string that must begin with an encoded reply.
 fn take_answer<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let answer = take_string(input, "an answer", BATCH_BYTES_MAX)?;
     Reply::decode(&mut Bytes::copy_from_slice(answer))?;

@@ -11,7 +11,7 @@ use crate::wire::{
     unknown,
 };
 
-/// Everything of a transaction but its commands' bytes.
+/// Encodes the part of a transaction that precedes its commands.
 pub(crate) fn put_compares(buf: &mut BytesMut, compares: &[Compare<'_>]) {
     put_number(buf, compares.len() as u64);
     for compare in compares {

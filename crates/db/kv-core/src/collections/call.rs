@@ -44,7 +44,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Returns true if the argument behind the name is the only key.
+    /// Returns true if the argument after the name is the only key.
     #[inline]
     const fn has_one_key(op: &Op, args: &Args<'_>) -> bool {
         matches!((op.keys, args), (KeySpec::Range(1, 1), [_, key, ..]) if key.len() <= KEY_BYTES_MAX)
@@ -122,7 +122,7 @@ impl<'a> Call<'a> {
         arguments.for_each(|it| put_string(buf, it));
     }
 
-    /// Passes over what follows the opcode, without allocating.
+    /// Skips what follows the opcode, without allocating.
     pub(crate) fn skip(input: &mut &[u8]) -> Result<(), DecodeError> {
         take_number(input, "a command number")?;
         take_number(input, "a seed")?;

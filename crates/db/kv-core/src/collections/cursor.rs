@@ -30,7 +30,7 @@ pub(super) fn hashed(name: &[u8]) -> SmallVec<[u8; 64]> {
     prefixed(&hash_of(name), name)
 }
 
-/// Expects the keys of some names in a map in hash order.
+/// Adds some names of a map in hash order to the lookahead.
 pub(super) fn expect_names<'n>(
     lookahead: &mut Lookahead,
     map: Map,

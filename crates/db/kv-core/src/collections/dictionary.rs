@@ -14,7 +14,7 @@ use crate::limits::{COMPACT_ELEMENT_BYTES_MAX, COMPACT_ELEMENTS_MAX};
 /// The header of a dictionary in hash order.
 const HASHED: &[u8] = &[1];
 
-/// Expects every `STEP`th argument behind the key as a name.
+/// Adds every `STEP`th argument after the key to the lookahead, as a name.
 pub(super) fn expect_every<const STEP: usize>(
     _: &mut Keyspace<'_>,
     collection: Collection,

@@ -196,7 +196,7 @@ fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) 
     }
 }
 
-/// The number of elements that one counts as. Fields of a stream entry may be empty, and many.
+/// An element's cost, counted in elements. A stream entry may have many empty fields.
 fn cost(element: Element<'_>) -> u64 {
     match element {
         Element::Entry(_, fields) => fields.len() as u64 / 2,

@@ -21,7 +21,7 @@ pub(super) const OPS: &[Op] = &[
         .across_databases(),
 ];
 
-/// An estimate of the bytes that a key takes besides its own and its value's, and an element.
+/// The estimated overhead in bytes of a record, and of an element.
 const RECORD_BYTES: u64 = 56;
 const ELEMENT_BYTES: u64 = 4;
 

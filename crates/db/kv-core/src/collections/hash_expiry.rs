@@ -277,8 +277,8 @@ fn show(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, scale: S
     })
 }
 
-/// Replies with the count of cluster time and, for each field, the milliseconds left then. A view's
-/// time stands still between log entries, so the frontend subtracts what has passed since.
+/// Replies with the cluster time and each field's remaining milliseconds at that time. A view's
+/// time does not advance between log entries, so the frontend subtracts what has passed since.
 fn time_left(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     out.array();
     out.count(keyspace.time().now_ms());

@@ -21,7 +21,7 @@ use crate::layout::split_varint;
 pub(super) const NODE_BYTES_MAX: usize = 1_024;
 pub(super) const NODE_ENTRIES_MAX: usize = 64;
 
-/// An inner node keeps only so many bytes of a child's first key, so that long keys do not reduce
+/// An inner node keeps only this many bytes of a child's first key, so that long keys do not reduce
 /// the fan-out. A search that they cannot decide reads the key from its leaf.
 pub(super) const SEPARATOR_BYTES_MAX: usize = 64;
 
@@ -38,7 +38,7 @@ pub(super) struct NodeRef<'n>(pub(super) &'n [u8]);
 #[derive(Clone, Debug)]
 pub(super) struct Node(Vec<u8>, Cell<Layout>);
 
-/// What is known about the offsets of a node's entries. It is reset whenever they may move.
+/// Cached offsets of a node's entries, reset whenever the entries may move.
 #[derive(Clone, Copy, Debug, Default)]
 struct Layout {
     /// The offset of the last entry, or 0.
@@ -88,7 +88,7 @@ impl Size {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Cut {
     Middle,
-    /// Behind the first entry or before the last, so that a queue or a log fills its nodes.
+    /// After the first entry or before the last, so that a queue or a log fills its nodes.
     Front,
     Back,
 }
@@ -205,8 +205,8 @@ fn take_entry<'n>(rest: &mut &'n [u8]) -> Option<(&'n [u8], &'n [u8])> {
     entry.split_at_checked(key_len)
 }
 
-/// Passes the leading entries that their first eight bytes show to be below a key. Returns their
-/// number, the entries from the last of them on, and those behind it.
+/// Skips the leading entries that their first eight bytes show to be below a key. Returns their
+/// number, the entries from the last of them on, and those after it.
 #[inline]
 fn pass_lower<'n>(entries: &'n [u8], key: &[u8]) -> (usize, &'n [u8], &'n [u8]) {
     let key = key.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
@@ -391,7 +391,7 @@ impl<'n> NodeRef<'n> {
         self.body().len() + bytes <= NODE_BYTES_MAX && self.count() + count <= NODE_ENTRIES_MAX
     }
 
-    /// The offset of the entry that is `entries` behind the one at `offset`.
+    /// The offset of the entry that is `entries` after the one at `offset`.
     fn skip(self, offset: usize, entries: usize) -> usize {
         let mut rest = self.0.get(offset..).unwrap_or_default();
         for _ in 0..entries {
@@ -544,7 +544,7 @@ impl Node {
         right.split(cut, pieces);
     }
 
-    /// Also forgets the layout.
+    /// Also resets the cached layout.
     fn set_count(&mut self, count: usize) {
         self.1.take();
         self.0[1] = u8::try_from(count).unwrap_or(u8::MAX);

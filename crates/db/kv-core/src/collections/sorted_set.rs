@@ -116,8 +116,8 @@ impl SortedSet {
         Ok([old, new])
     }
 
-    /// Expects a member in the index, and with a new score in the order. Returns false if there
-    /// is no room.
+    /// Adds a member to the lookahead: in the index and, with a new score, in the order. Returns
+    /// false if there is no room.
     pub(super) fn expect(
         self,
         lookahead: &mut Lookahead,

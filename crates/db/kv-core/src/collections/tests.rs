@@ -26,7 +26,7 @@ struct Replica {
 }
 
 impl Replica {
-    /// With a list of so many elements.
+    /// With a list of `len` elements.
     fn with_list(len: u64) -> Self {
         let mut replica = Self::default();
         replica.on_map(KEY, |keyspace, map| {

@@ -1,6 +1,6 @@
 //! Arbitrary-precision integers, as needed to parse and print decimals.
 
-/// A whole number of any size, in limbs of 32 bits from the lowest.
+/// An unsigned integer of any size, in 32-bit limbs, least significant first.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Big {
     // Invariant: the last limb is not zero.

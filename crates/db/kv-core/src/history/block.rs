@@ -38,7 +38,7 @@ pub struct Block {
     pub(super) bytes: usize,
     /// For each revision: its distance from `first`, the length of its changes, and those.
     compressed: Box<dyn StoredBytes>,
-    /// Of the revisions that have any, in order.
+    /// The deferred values of the revisions that have any, in order.
     deferred: Vec<(LogIndex, Box<[Deferred]>)>,
 }
 

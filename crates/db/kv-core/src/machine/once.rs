@@ -12,7 +12,7 @@ use crate::table::Table;
 use crate::value::{Kind, Meta};
 use crate::wire::{put_number, take_number};
 
-/// Room for a sequence number and the answer to a write.
+/// The usual size of a sequence number and the reply to a write.
 const KEPT_BYTES_USUAL: usize = 32;
 
 impl<T: Table> Execution<'_, T> {
@@ -42,7 +42,8 @@ impl<T: Table> Execution<'_, T> {
         Ok(reply)
     }
 
-    /// Drops the answer before this request's; false if there are too many for another one.
+    /// Drops the session's previous saved reply. Returns false if the limit of saved replies is
+    /// reached.
     pub(super) fn make_room(&mut self, slot: u16, name: RequestName<'_>) -> Result<bool, T::Error> {
         let (count, bytes) = self.table.answers();
         if count >= ANSWERS_MAX || bytes >= ANSWERS_BYTES_MAX {
@@ -55,7 +56,7 @@ impl<T: Table> Execution<'_, T> {
         Ok(true)
     }
 
-    /// Keeps an answer under a key for it.
+    /// Saves a reply under `key`.
     pub(super) fn keep_answer(
         &mut self,
         key: &[u8],
@@ -72,7 +73,7 @@ impl<T: Table> Execution<'_, T> {
         })
     }
 
-    /// The same for an answer that `encode` writes.
+    /// Saves the reply that `encode` writes.
     pub(super) fn keep_encoded(
         &mut self,
         key: &[u8],
@@ -92,13 +93,13 @@ impl<T: Table> Execution<'_, T> {
         self.table.put(key, meta, &kept)
     }
 
-    /// The answer that was given already, or why there will be none.
+    /// The saved reply of a request that already ran, or an error if it is outdated.
     pub(super) fn known(&mut self, key: &[u8], sequence: u64) -> Result<Option<Reply>, T::Error> {
         let known = self.known_encoded(key, sequence)?;
         Ok(known.map(|mut it| Reply::decode(&mut it).expect("only replies are kept")))
     }
 
-    /// The same as it is kept.
+    /// As `known`, but still encoded.
     pub(super) fn known_encoded(
         &mut self,
         key: &[u8],
@@ -121,7 +122,7 @@ impl<T: Table> Execution<'_, T> {
         })
     }
 
-    /// Drops an answer of an earlier request.
+    /// Drops the saved reply of an earlier request.
     fn forget(&mut self, key: &[u8], sequence: u64) -> Result<(), T::Error> {
         let key = self.table.key(key);
         let is_earlier = self.table.get(key)?.is_some_and(|record| {

@@ -17,32 +17,32 @@ use crate::value::{Kind, Meta};
 use crate::versions::Versions;
 use crate::wire::{DecodeError, put_number, take_number, take_u8};
 
-/// The slot in which the end of a restore is remembered.
+/// The slot of the marker that records a finished restore.
 const MARK_SLOT: u16 = 0;
-/// For how long, in milliseconds: its last step may be repeated until then.
+/// The marker's lifetime, in milliseconds: the last step can be retried until then.
 const MARK_KEPT_MS: u64 = 600_000;
 
 /// A restore in progress.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Restoring {
     id: u64,
-    /// When it is given up, unless another step comes.
+    /// The time at which it is aborted, unless another step arrives.
     until_ms: u64,
-    /// When the backup was made and when the restore began, each by its own cluster's count: what
-    /// was left of a deadline at the one is left at the other.
+    /// The times of the backup and of the restore's start, each by its own cluster's count. A key's
+    /// remaining TTL is the same at both.
     made_ms: u64,
     began_ms: u64,
-    /// How much higher versions are than in the backup.
+    /// The offset added to the backup's versions.
     above: u64,
-    /// The highest version that came.
+    /// The highest version received.
     peak: u64,
-    /// The records that came.
+    /// The number of records received.
     count: u64,
-    /// What the backup knew of removed keys.
+    /// The backup's version floors.
     versions: Option<Versions>,
-    /// Its records of the system. A cluster that has some already keeps its own.
+    /// The backup's system records. A cluster that already has some keeps its own.
     system: SystemRecords,
-    /// All records of this group have come; what becomes of them is decided elsewhere.
+    /// All of this group's records have arrived; the outcome is decided elsewhere.
     is_sealed: bool,
 }
 
@@ -89,7 +89,7 @@ impl Restoring {
         })
     }
 
-    /// Only a group among several can be sealed.
+    /// Only a group of a sharded cluster can be sealed.
     pub(super) fn encode_seal(&self, buf: &mut BytesMut) {
         buf.put_u8(u8::from(self.is_sealed));
     }
@@ -312,7 +312,7 @@ impl StateMachine {
         Ok(Reply::Ok)
     }
 
-    /// Gives up a restore whose time is over.
+    /// Aborts a restore that has timed out.
     pub(super) fn expire_restore<T: Table>(&mut self, table: &mut T) -> Result<(), T::Error> {
         match self.restores_until() {
             Some(until_ms) if until_ms <= self.time.now_ms() => self.give_up_restore(table),
@@ -320,7 +320,7 @@ impl StateMachine {
         }
     }
 
-    /// What came is dropped. The versions of the cluster are as they were.
+    /// Drops the records received. The cluster's versions stay as they were.
     fn give_up_restore<T: Table>(&mut self, table: &mut T) -> Result<(), T::Error> {
         self.restoring = None;
         table.clear()

@@ -32,22 +32,22 @@ use crate::wire::{
     DecodeError, put_number, put_string, take_number, take_slot, take_string, take_u8,
 };
 
-/// Records dropped at once when everything in some slots is cleared.
+/// The records dropped per chunk when slots are cleared.
 const CLEAR_CHUNK: usize = 4_096;
 
 /// The most keys that are prefetched together: they must stay in the CPU cache until they are used.
 const PREFETCHED_MAX: usize = 1_024;
 
-/// A group that doesn't have all slots, or holds keys.
+/// The state of a group that lacks some slots or has prepared transactions.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Shards {
     /// The slots that are served.
     pub(super) here: SlotSet,
-    /// For each slot the last migration that gave or took it.
+    /// For each slot, the last migration that moved it into or out of this group.
     pub(super) last: LastMigrations,
-    /// Migrations that aren't over, by number.
+    /// Migrations in flight, by number.
     pub(super) in_flight: BTreeMap<u64, Participation>,
-    /// Parts that aren't finished, by the command's name.
+    /// Prepared parts, by transaction id.
     parts: BTreeMap<Box<[u8]>, Held>,
     /// Their key locks. A key in a slot that its own part has locked needs none.
     keys: BTreeSet<Box<[u8]>>,
@@ -55,11 +55,11 @@ pub(super) struct Shards {
     slot_locks: BTreeMap<Box<[u8]>, SlotLock>,
     /// Their bytes.
     bytes: usize,
-    /// The latest write barrier, if it wasn't ended.
+    /// The latest write barrier, unless it was released.
     barrier: Option<Barrier>,
 }
 
-/// One end of a migration.
+/// This group's side of a migration.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Participation {
     pub(super) slots: SlotSet,
@@ -112,12 +112,12 @@ impl Shards {
         }
     }
 
-    /// Whether nothing comes, goes or is held.
+    /// Whether no migration is in flight and no transaction is prepared.
     pub(super) fn is_quiet(&self) -> bool {
         self.in_flight.is_empty() && self.parts.is_empty()
     }
 
-    /// Why a command can't run here, if it can't.
+    /// The error for a command that cannot run here, if any.
     fn refusal(&self, command: &Command<'_>) -> Option<ReplyError> {
         if let Command::Put(Put { key, .. }) | Command::Get { key } = command {
             return self.refusal_of(key);
@@ -157,7 +157,7 @@ impl Shards {
         }
     }
 
-    /// Whether a migration may have its turn at these slots: no later one had.
+    /// Whether a migration is newer than the last one of each of these slots.
     fn is_due(&self, id: u64, slots: &SlotSet) -> bool {
         slots.iter().all(|slot| self.last.of(slot) < id)
     }
@@ -167,7 +167,7 @@ impl Shards {
         self.in_flight.remove(&id);
     }
 
-    /// Starts or repeats a step that begins something.
+    /// Opens an incoming migration, idempotently. Returns false if it is stale or conflicts.
     fn open(&mut self, id: u64, slots: &SlotSet) -> bool {
         if let Some(known) = self.in_flight.get(&id) {
             return known.is(slots, Phase::Coming);
@@ -199,7 +199,7 @@ impl Shards {
         Reply::Ok
     }
 
-    /// Serves the slots of a migration that stands at `phase`.
+    /// Ends a migration that is in `phase`, and starts serving its slots.
     fn serve(&mut self, id: u64, phase: Phase) -> bool {
         let participation = self.in_flight.get(&id).filter(|it| it.phase == phase);
         let Some(slots) = participation.map(|it| it.slots.clone()) else {
@@ -341,8 +341,8 @@ impl StateMachine {
             && shards.is_none_or(|it| it.refusal_in(slot, key).is_none())
     }
 
-    /// Whether a command is a put that [`Self::execute_sharded`] would let pass. The caller knows
-    /// the slot of its key, which saves hashing it again.
+    /// Whether a command is a put that [`Self::execute_sharded`] would admit. The caller knows the
+    /// slot of its key, which saves hashing it again.
     #[inline]
     pub(super) fn admits_put(&self, command: &Command<'_>, slot: u16) -> bool {
         matches!(command, Command::Put(put) if !self.blocks_writes() && self.serves(slot, put.key))
@@ -410,7 +410,8 @@ impl StateMachine {
         Arc::make_mut(shards)
     }
 
-    /// Runs a command of a group that has some of the slots, if that is special.
+    /// Runs a sharding step, or refuses a command that this group cannot serve now. `None` if the
+    /// command runs normally.
     pub(super) fn execute_sharded<T: Table>(
         &mut self,
         table: &mut T,
@@ -558,7 +559,7 @@ impl StateMachine {
         Some(participation.phase)
     }
 
-    /// Writes records of another group: with their versions, and what was left of their time.
+    /// Writes migrated records, preserving their versions and remaining TTLs.
     fn take_in<T: Table>(
         &mut self,
         table: &mut T,

@@ -11,7 +11,7 @@ use crate::system::SystemRecords;
 use crate::versions::Versions;
 
 impl StateMachine {
-    /// For each of these groups, the home group first, the slots whose records count there.
+    /// The slots for which each of these groups is authoritative, the home group first.
     ///
     /// Two groups have records of a migrating slot, and more may if their states are from different
     /// times. The latest migration decides: the group that has served the slot since, or else its
@@ -85,7 +85,7 @@ impl StateMachine {
         Some((united, counted))
     }
 
-    /// The same without system records.
+    /// This state without its system records.
     #[must_use]
     pub fn without_system(self) -> Self {
         let system = SystemRecords::default();

@@ -19,7 +19,7 @@ pub struct Call<'a> {
 /// need no allocation. A `SmallVec` would make `'a` invariant.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Arguments<'a> {
-    /// So many arguments, followed by empty ones. The second is the only key.
+    /// This many arguments, padded with empty ones. The second is the only key.
     Short(u8, [&'a [u8]; SHORT_MAX]),
     /// More arguments, of which the second is the only key.
     Long(Vec<&'a [u8]>),

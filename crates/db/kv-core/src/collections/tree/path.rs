@@ -16,13 +16,13 @@ use crate::collections::lookahead::ROOT;
 use crate::collections::node::{Child, Cut, Node, NodeRef, Size, Spot, Varints};
 use crate::collections::pages::Page;
 
-/// The way from the root to an element, or to the gap before one.
+/// The path from the root to an element, or to the gap before one.
 #[derive(Default)]
 pub(in crate::collections) struct Path {
     steps: SmallVec<[Step; 4]>,
     /// The element, or an empty spot for a gap.
     leaf: Spot,
-    /// Every step takes the last child, and the gap is behind the last element.
+    /// Every step takes the last child, and the gap is after the last element.
     is_at_end: bool,
 }
 
@@ -35,14 +35,14 @@ struct Step {
     frame: Option<usize>,
 }
 
-/// What an edit does at the end of its path.
+/// An edit at the end of a path.
 struct Edit<'e> {
     leaf: Spot,
     element: Element<'e>,
     cut: Cut,
 }
 
-/// What an edit did to a node.
+/// The effect of an edit on a node.
 #[derive(Clone, Copy)]
 struct Outcome {
     is_changed: bool,
@@ -168,8 +168,8 @@ impl Tree<'_, '_> {
         }
     }
 
-    /// Moves a path from the gap behind a leaf to the same gap in the next leaf. Returns false if
-    /// that has another parent.
+    /// Moves a path from the gap at the end of a leaf to the same gap in the next leaf. Returns
+    /// false if that has another parent.
     fn enter_next_leaf(&mut self, path: &mut Path) -> Result<bool, Failure> {
         let id = self.id()?;
         let (parent, leaf) = match &mut path.steps[..] {

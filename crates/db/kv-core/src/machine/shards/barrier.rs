@@ -12,9 +12,9 @@ use crate::wire::{DecodeError, put_number, put_string, take_number, take_string,
 /// A write barrier that was set.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Barrier {
-    /// Its name.
+    /// Its id.
     id: Box<[u8]>,
-    /// When it ends by itself.
+    /// Its expiry.
     until_ms: u64,
     /// Writes are blocked; before that, only prepares are.
     blocks_writes: bool,
@@ -44,7 +44,7 @@ impl Shards {
         self.barrier = None;
     }
 
-    /// Whether a checkpoint has to remember a barrier.
+    /// Whether a checkpoint must include a barrier.
     pub(in crate::machine) fn has_barrier(&self) -> bool {
         self.barrier.is_some()
     }

@@ -1,4 +1,4 @@
-//! For each slot, the last migration that gave or took it.
+//! For each slot, the last migration that moved it into or out of this group.
 //!
 //! Stored as runs: a flat array would cost each of a thousand groups 128 KiB.
 

@@ -16,8 +16,8 @@ use crate::shards::{Decision, Part, PartStep, reply_slot};
 use crate::table::Table;
 use crate::transaction::Transaction;
 
-/// A decision is kept until it is forgotten, or for so long: as long as a group may be without a
-/// majority.
+/// The longest retention of a decision that is never forgotten: as long as a group may be without a
+/// quorum.
 const DECISION_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 impl StateMachine {
@@ -392,7 +392,7 @@ fn finished_key(slot: u16, id: &[u8]) -> AnswerKey {
     answer_key(slot, &[FINISHED, id].concat())
 }
 
-/// Whether an answer with this name is a decision or the reply of a finished part.
+/// Whether the saved reply with this name is a decision or the reply of a finished part.
 pub(super) fn is_protocol_record(name: &[u8]) -> bool {
     name.starts_with(DECIDED) || name.starts_with(FINISHED)
 }
