@@ -1,4 +1,4 @@
-//! Finds out which commit is being built, for `kontiki --version`.
+//! Determines the commit being built, for `kontiki --version`.
 
 use std::path::Path;
 use std::process::Command;

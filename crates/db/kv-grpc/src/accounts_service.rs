@@ -146,7 +146,7 @@ impl AccountsService {
     }
 }
 
-/// Whether an answer is about whom a service asks for, and not about this node.
+/// Whether an error concerns the service's caller rather than this node.
 const fn is_about_caller(code: Code) -> bool {
     matches!(code, Code::Unauthenticated | Code::PermissionDenied)
 }

@@ -14,7 +14,7 @@ use super::deadline::within;
 use super::guard::allow;
 use super::{lease, status};
 
-/// Serves operators.
+/// Implements cluster administration.
 #[derive(Debug)]
 pub(super) struct AdminService {
     pub(super) handle: Handle,

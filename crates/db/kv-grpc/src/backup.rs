@@ -27,15 +27,16 @@ use tonic::{Code, Status};
 use super::guard::Revocable;
 use super::status;
 
-/// Backups that a node sends at once: each keeps old data on its disk.
+/// The most concurrent backups of a node: each pins old data on its disk.
 const BACKUPS_MAX: usize = 2;
 /// The size of one chunk: a block of the backup file, so that the client need not reassemble it.
 const CHUNK_BYTES: usize = 256 << 10;
-/// While others write, one chunk goes in so much time, which makes 135 MB/s: in short bursts that they hardly wait for.
+/// The interval between chunks while clients write: 135 MB/s, in bursts short enough to hardly
+/// delay them.
 const CHUNK_PERIOD: Duration = Duration::from_micros(1_940);
-/// So long after a write more are expected, and so much of a delay is made up for.
+/// The interval at which write activity is sampled, and the most delay that pacing makes up for.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
-/// Pieces that wait for the client.
+/// The capacity of the queue of chunks for the client.
 const CHUNKS_MAX: usize = 8;
 /// The niceness of a backup's thread. Under CPU contention it gets about a quarter of a request
 /// thread's share.
@@ -59,7 +60,7 @@ impl Backups {
         }
     }
 
-    /// Begins a backup of everything that was acknowledged before.
+    /// Begins a backup that includes every write acknowledged so far.
     pub(super) async fn begin(
         &self,
         handle: &Handle,
@@ -167,7 +168,7 @@ impl Sending {
     }
 }
 
-/// When the chunks of a backup go.
+/// Throttles the chunks of a backup while clients write.
 struct Pace {
     looked: Instant,
     applied_bytes: u64,

@@ -1,4 +1,4 @@
-//! The service `Classic`: `SET` and `GET` in words, at the leader only.
+//! The service `Classic`: textual `SET` and `GET` commands, at the leader only.
 
 use bytes::Bytes;
 use kv_proto::classic::v1 as pb;
@@ -15,7 +15,7 @@ pub(super) struct ClassicService {
     pub(super) kv: KvService,
 }
 
-/// What a request asks for.
+/// A parsed request.
 #[derive(Debug, Eq, PartialEq)]
 enum Asked {
     Set { key: Bytes, value: Bytes },

@@ -7,8 +7,8 @@ use kv_proto::reason::{OUTCOME_UNKNOWN, failed};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Response, Status};
 
-/// Answers `DEADLINE_EXCEEDED` when the caller's time is nearly over: a little before the
-/// caller itself gives up, so that it hears that instead of a reset stream.
+/// Fails with `DEADLINE_EXCEEDED` shortly before the caller's deadline, so that the caller gets
+/// that status instead of a reset stream.
 pub(super) async fn within<T>(
     metadata: &MetadataMap,
     work: impl Future<Output = Result<T, Status>>,
@@ -43,7 +43,7 @@ async fn in_time<T>(
     answer.map(Response::new)
 }
 
-/// What the caller allows, in the header `grpc-timeout`: up to eight digits and a unit.
+/// Parses the header `grpc-timeout`: up to eight digits and a unit.
 pub(super) fn timeout(metadata: &MetadataMap) -> Option<Duration> {
     let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

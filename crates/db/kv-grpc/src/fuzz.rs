@@ -69,7 +69,7 @@ mod tests {
 
     use super::*;
 
-    /// A random operation with everything that can be strange about it.
+    /// A random operation, with every kind of unusual field.
     fn operation(prng: &mut Prng) -> Operation {
         let mut bytes = |most: u64| {
             let mut bytes = vec![0; usize::try_from(prng.below(most)).unwrap()];

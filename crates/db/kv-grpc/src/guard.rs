@@ -24,7 +24,8 @@ use tower_layer::Layer;
 use super::held::Counted;
 use super::status::rejected;
 
-/// A service asks about its callers, and may be a node's by its certificate.
+/// The call by which a service checks its callers. A node certificate needs no further
+/// authentication.
 const ADMIT: &str = "/kontiki.accounts.v1.Accounts/Admit";
 
 /// Answered on the node's own machine even without a quorum.
@@ -34,7 +35,7 @@ tokio::task_local! {
     static CALLER: Caller;
 }
 
-/// Lets callers in, in front of all services.
+/// The authentication layer in front of all services.
 #[derive(Clone, Debug)]
 pub(super) struct Guard(pub(super) Handle);
 

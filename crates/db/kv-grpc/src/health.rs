@@ -1,4 +1,4 @@
-//! Health: serving while this node can serve.
+//! The gRPC health service: reports whether this node can serve.
 
 use core::convert::Infallible;
 use core::future::pending;
@@ -17,7 +17,7 @@ use super::kv_service::KvService;
 /// A group on other nodes becomes unavailable without any event here.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Keeps the health service informed, for ever.
+/// Updates the health status. Never returns.
 pub(super) async fn report(handle: Handle, reporter: HealthReporter) -> Infallible {
     let mut leadership = handle.monitor().watch_leadership();
     // The `Admin` service works without a leader.

@@ -15,14 +15,14 @@ use super::status::rejected;
 /// The prefix of each gRPC message: a compression flag and the length.
 const HEAD_BYTES: usize = 5;
 
-/// What a client says in a call.
+/// A request body whose partial messages are charged to the client's quota.
 pub(super) struct Counted {
     body: Body,
     held: Held,
     message: Message,
 }
 
-/// How far a message has arrived.
+/// The progress of receiving a message.
 #[derive(Debug, Default)]
 struct Message {
     head: [u8; HEAD_BYTES],
@@ -32,7 +32,7 @@ struct Message {
 }
 
 impl Counted {
-    /// The same body, counted.
+    /// Wraps a request body.
     pub(super) fn body(body: Body, held: Held) -> Body {
         let message = Message::default();
         Body::new(Self {
@@ -74,7 +74,7 @@ impl http_body::Body for Counted {
 }
 
 impl Message {
-    /// Goes on with what has arrived; how many bytes of a message are there that isn't whole.
+    /// Consumes a chunk, and returns the bytes received of the incomplete message, if any.
     fn take(&mut self, mut piece: &[u8]) -> usize {
         while !piece.is_empty() {
             if self.missing == 0 {

@@ -1,4 +1,4 @@
-//! Connections as the server for gRPC wants them: those that are encrypted, and those that aren't.
+//! Merges plaintext and TLS connections into one stream for the gRPC server.
 
 use core::pin::Pin;
 use core::task::{Context, Poll};
@@ -9,10 +9,10 @@ use listen::Stream;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-/// All connections of clients. It ends with the plain ones.
+/// The stream of client connections. It ends when `plain` does.
 pub(super) struct Incoming {
     pub(super) plain: mpsc::Receiver<TcpStream>,
-    /// Those that are more than a socket.
+    /// Connections that wrap their socket, such as TLS ones.
     pub(super) others: Option<mpsc::Receiver<Stream>>,
     pub(super) connections: Connections,
 }

@@ -25,7 +25,7 @@ use super::operations::{
 use super::stats::{GrpcStats, Method};
 use super::{guard, pipeline, status, txn, watch};
 
-/// Operations of one batch or transaction.
+/// The most operations of one batch or transaction.
 pub(super) const OPERATIONS_MAX: usize = 10_000;
 
 /// Bytes of the operations that run together, unless a single one has more. Half of a log entry,
@@ -223,7 +223,8 @@ impl KvService {
             .map_err(|error| status::of_execute(error, &self.handle))
     }
 
-    /// Reads with the freshness that was asked for; `None` if some keys have gone to other groups meanwhile.
+    /// Reads with the requested consistency; `None` if some keys have migrated to other groups
+    /// meanwhile.
     async fn read<T>(
         &self,
         freshness: Freshness,
@@ -263,7 +264,7 @@ impl KvService {
         read(&self.handle.database().view()).map_err(failed)
     }
 
-    /// Runs a batch: neighbouring writes together, each read behind the writes before it.
+    /// Runs a batch: adjacent writes together, each read after the writes that precede it.
     pub(super) async fn run(&self, request: pb::BatchRequest) -> Result<pb::BatchResponse, Status> {
         let operations = request.operations;
         let count = weight(&operations);

@@ -10,7 +10,7 @@ use tonic::Status;
 /// ordinary election.
 const LENGTH: Duration = Duration::from_secs(2);
 
-/// What an operator asks for, checked by itself.
+/// Parses and validates a requested policy, without regard to the cluster's state.
 pub(super) fn from_wire(policy: pb::LeasePolicy) -> Result<LeasePolicy, Status> {
     let duration = match policy.length_ms {
         0 => LENGTH,

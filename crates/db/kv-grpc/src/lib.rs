@@ -2,8 +2,8 @@
 //! reflection and health checks.
 //!
 //! Any node answers any call: writes are forwarded to the leader, linearizable reads wait for its
-//! confirmation. Only changes of members and of the leader must be sent to the leader; the error
-//! says where that is, in the metadata key `kontiki-leader`.
+//! confirmation. Only membership changes and leadership transfers must be sent to the leader; the
+//! error gives its address in the metadata key `kontiki-leader`.
 
 mod accounts_service;
 mod admin;
@@ -50,17 +50,17 @@ pub use fuzz::fuzz_requests;
 pub use kv_proto::reason::{LEADER_KEY, OUTCOME_KEY, OUTCOME_REJECTED};
 use stats::GrpcStats;
 
-/// Bytes of one message: the largest batch, and what is around it.
+/// The largest message: the largest batch plus its framing.
 const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
 
 /// The limit on concurrent calls of one connection; more wait in the client.
 const STREAMS_MAX: u32 = 1_024;
 
-/// Bytes that a client may send before the server has looked at them.
+/// The HTTP/2 flow-control windows, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
-/// Idle connections are asked whether they are still there.
+/// The keepalive interval of idle connections.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Why the gRPC frontend stopped.

@@ -1,4 +1,4 @@
-//! Operations as commands of the state machine, and its replies as their answers.
+//! Translates gRPC operations into state machine commands, and replies into results.
 
 use bytes::Bytes;
 use kv_core::limits::{KEY_BYTES_MAX, LIST_ITEMS_MAX, REQUEST_NAME_BYTES_MAX, VALUE_BYTES_MAX};
@@ -49,7 +49,7 @@ pub(super) fn check_value(value: &[u8]) -> Result<(), Status> {
     )))
 }
 
-/// The terms of an operation.
+/// An operation's idempotency key and fence.
 pub(super) const fn terms(operation: &Operation) -> Terms<'_> {
     let (once, fence) = match operation {
         Operation::Put(it) => (it.once.as_ref(), it.fence.as_ref()),
@@ -63,7 +63,7 @@ pub(super) const fn terms(operation: &Operation) -> Terms<'_> {
     Terms { once, fence }
 }
 
-/// What operations count against the limit of a batch.
+/// The number of operations as counted against the limit of a batch.
 pub(super) fn weight(operations: &[pb::Operation]) -> usize {
     let weight = |operation: &pb::Operation| match &operation.operation {
         Some(Operation::Txn(it)) => (it.compare.len() + it.success.len() + it.failure.len()).max(1),
@@ -72,10 +72,10 @@ pub(super) fn weight(operations: &[pb::Operation]) -> usize {
     operations.iter().map(weight).sum()
 }
 
-/// What an operation may be wrapped in.
+/// An operation's optional idempotency key and fence.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Terms<'a> {
-    /// Its name, if it may be repeated.
+    /// Its idempotency key, if it may be retried.
     pub(super) once: Option<&'a pb::Once>,
     /// The lock that must be held.
     pub(super) fence: Option<&'a pb::Fence>,
@@ -87,8 +87,8 @@ impl Terms<'_> {
     }
 }
 
-/// Adds the only command of `request` to a batch, on its terms if it has some. The name is outside: a
-/// repeated request gets its answer whatever became of the lock.
+/// Adds the only command of `request` to a batch, with its idempotency key and fence, if any. The
+/// key is the outer wrapper, so a retry gets the saved reply even if the lock is lost.
 pub(super) fn push_on_terms(
     terms: Terms<'_>,
     request: &Batch,
@@ -125,7 +125,7 @@ fn push_named(once: Option<&pb::Once>, request: &Batch, batch: &mut Batch) -> Re
     Ok(())
 }
 
-/// Adds an operation to a batch as one command, or nothing if it can't be right.
+/// Adds an operation to a batch as one command, or nothing if it is invalid.
 pub(super) fn encode(operation: &Operation, batch: &mut Batch) -> Result<(), Status> {
     let terms = terms(operation);
     if terms.is_none() {
@@ -305,8 +305,8 @@ pub(super) fn query(request: &pb::ListRequest) -> ListQuery<'_> {
     }
 }
 
-/// A page as clients get it. It ended after so many bytes that a message stays far below the 4 MiB
-/// which they take, unless a single value is that long.
+/// Converts a page to a response. Pages are cut short so that a message stays far below the 4 MiB
+/// that clients accept, unless a single value is that long.
 pub(super) fn listing(page: ListPage, keys_only: bool) -> pb::ListResponse {
     let next = match page.items.last() {
         Some(last) if page.more => last.key.clone(),

@@ -1,9 +1,9 @@
-//! `Kv.Pipeline`: batches one after another in one call.
+//! `Kv.Pipeline`: a stream of batches in one call.
 //!
-//! Whatever has arrived by the time the last batch is answered runs as one batch, so a client that
-//! sends ahead pays for one entry of the log, and one answer on the wire may carry the answers
-//! to many requests. Memory is bounded by the flow control window of the stream on one side, and
-//! by [`ANSWERS_MAX`] on the other: a client that reads no answers is asked for no more requests.
+//! All requests that have arrived when the previous batch is answered run as one batch. So a
+//! pipelining client pays for one log entry, and one response on the wire may carry the results of
+//! many requests. Memory is bounded by the stream's flow-control window for requests, and by
+//! [`ANSWERS_MAX`] for responses: a client that reads no responses gets backpressure.
 
 use core::future::poll_fn;
 use core::pin::Pin;
@@ -19,7 +19,7 @@ use super::kv_service::{KvService, OPERATIONS_MAX};
 use super::operations::weight;
 use super::status::rejected;
 
-/// Answers that wait for the client.
+/// The most responses queued for the client.
 pub(super) const ANSWERS_MAX: usize = 64;
 
 type Next = Option<Result<pb::BatchRequest, Status>>;
@@ -28,16 +28,16 @@ type Next = Option<Result<pb::BatchRequest, Status>>;
 #[derive(Debug, Default)]
 struct Batched {
     operations: Vec<pb::Operation>,
-    /// What they count against the limit of a batch.
+    /// Their weight against the limit of a batch.
     weight: usize,
     /// How many of them belong to each request.
     counts: Vec<usize>,
-    /// What came behind the last of them, if it isn't one that runs with them.
+    /// The stream's next item, if it cannot join this batch.
     then: Option<Next>,
 }
 
 impl Batched {
-    /// Takes a request in, or keeps it for the next round.
+    /// Adds a request, or defers it to the next batch.
     fn take(&mut self, request: pb::BatchRequest) {
         let weight = weight(&request.operations);
         if self.counts.is_empty() || self.weight + weight <= OPERATIONS_MAX {
@@ -90,7 +90,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Adds the requests that are there already.
+/// Adds the requests that have already arrived.
 async fn fill_batch(requests: &mut Streaming<pb::BatchRequest>, batched: &mut Batched) {
     poll_fn(|context| {
         while batched.then.is_none() && batched.counts.len() < ANSWERS_MAX {

@@ -14,7 +14,7 @@ use super::deadline::within;
 use super::guard::allow;
 use super::status;
 
-/// Serves operators who spread the data.
+/// Implements shard administration.
 #[derive(Debug)]
 pub(super) struct ShardsService {
     pub(super) handle: Handle,

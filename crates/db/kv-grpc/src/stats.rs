@@ -65,7 +65,7 @@ impl Reporter for GrpcStats {
 }
 
 impl GrpcStats {
-    /// Counts a call of so many operations, and whether it failed.
+    /// Counts a call, its operations, and whether it failed.
     pub(crate) fn record(&self, method: Method, operations: u64, failed: bool) {
         self.calls[method as usize].fetch_add(1, Ordering::Relaxed);
         self.operations.fetch_add(operations, Ordering::Relaxed);

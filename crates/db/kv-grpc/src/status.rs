@@ -16,7 +16,7 @@ pub(super) fn rejected(mut status: Status) -> Status {
     status
 }
 
-/// Names the leader in an answer of a node that isn't.
+/// Adds the leader's address to a response, unless this node leads.
 pub(super) fn name_leader(metadata: &mut MetadataMap, handle: &Handle) {
     if !handle.monitor().is_leading()
         && let Some((_, Some(address))) = handle.monitor().leader()
@@ -90,12 +90,12 @@ pub(super) fn of_lock(error: LockError, handle: &Handle) -> Status {
     }
 }
 
-/// Storage that fails is logged where it fails.
+/// Converts a storage error, which was already logged at its source.
 pub(super) fn of_engine(error: &EngineError) -> Status {
     Status::internal(format!("storage failed: {error}"))
 }
 
-/// What takes the data of one group for all there is.
+/// Refuses an operation that needs all data in one group if the cluster is sharded.
 pub(super) fn check_one_group(handle: &Handle, what: &str) -> Result<(), Status> {
     if handle.database().is_sharded() {
         let text = format!(

@@ -28,7 +28,7 @@ pub fn encode(request: &pb::TxnRequest, batch: &mut Batch) -> Result<(), Status>
     push_on_terms(terms, &transaction, batch)
 }
 
-/// The same without the terms on which it may run.
+/// As `encode`, without the idempotency key and fence.
 pub(super) fn encode_plain(request: &pb::TxnRequest, batch: &mut Batch) -> Result<(), Status> {
     let operations = request.success.len() + request.failure.len();
     for (count, what) in [
@@ -119,7 +119,7 @@ pub fn decode(request: &pb::TxnRequest, replies: Vec<Reply>) -> Result<pb::TxnRe
     }
 }
 
-/// What a transaction did.
+/// The response for a transaction's result.
 pub(super) fn answer(request: &pb::TxnRequest, done: &TransactionReply) -> pb::TxnResponse {
     let operations = if done.succeeded {
         &request.success

@@ -1,4 +1,4 @@
-//! `Kv.Watch`: changes, in order, for as long as the client wants them.
+//! `Kv.Watch`: an ordered stream of changes.
 
 use bytes::Bytes;
 use kv_core::limits::KEY_BYTES_MAX;
@@ -16,10 +16,10 @@ use tonic::{Code, Status};
 use super::kv_service::KvService;
 use super::{guard, status};
 
-/// Answers that wait for the client.
+/// The most responses queued for the client.
 pub(super) const ANSWERS_MAX: usize = 4;
 
-/// An answer ends after so many changes or bytes, at the next change.
+/// A response is full at this many changes or bytes.
 const CHANGES_MAX: usize = 10_000;
 const ANSWER_BYTES_AIM: usize = 1 << 20;
 
@@ -32,19 +32,20 @@ pub(super) struct Begun {
     prefix: Bytes,
 }
 
-/// Where changes come from.
+/// The source of the changes.
 #[derive(Debug)]
 enum Changes {
-    /// The only group there is.
+    /// The only group of an unsharded cluster.
     One {
         watch: Watch,
-        /// Whether the client would understand several.
+        /// Whether the client supports watches of several groups.
         several_groups: bool,
     },
     All(Box<Following>),
 }
 
-/// Checks a request. What was acknowledged before it is history then, and not news.
+/// Validates a request and starts the watch. Writes acknowledged earlier count as history, not as
+/// new changes.
 pub(super) async fn begin(service: &KvService, request: pb::WatchRequest) -> Result<Begun, Status> {
     let prefix = request.prefix.clone();
     if prefix.len() > KEY_BYTES_MAX {
@@ -89,7 +90,7 @@ fn origin(handle: &Handle) -> Bytes {
     stores.into_iter().flat_map(u64::to_le_bytes).collect()
 }
 
-/// Members come and go, so one common directory is enough.
+/// Membership changes, so one common directory is enough.
 fn check_origin(theirs: &[u8], handle: &Handle) -> Result<(), Status> {
     let own = handle.monitor().data_directory_ids();
     let (stores, _) = theirs.as_chunks();
@@ -105,7 +106,7 @@ fn check_origin(theirs: &[u8], handle: &Handle) -> Result<(), Status> {
     Err(failed(Code::OutOfRange, text, "HISTORY_GONE"))
 }
 
-/// The places that a client goes on from, if it names any.
+/// The positions from which the client resumes, if it gives any.
 fn places(request: &pb::WatchRequest) -> Option<Places> {
     let others = request.places.iter().map(|it| (it.group, it.revision));
     let all = others.chain([(HOME_GROUP.get(), request.from_revision)]);
@@ -134,7 +135,7 @@ fn refused(error: &FollowError, handle: &Handle) -> Status {
 }
 
 impl Changes {
-    /// The next ones, and whose they are.
+    /// The next changes, and their group.
     async fn next(&mut self) -> Result<(u64, Piece), FollowError> {
         match self {
             Self::One { watch, .. } => Ok((0, watch.next().await?)),
@@ -145,7 +146,8 @@ impl Changes {
         }
     }
 
-    /// Why nothing can be told from this change on, if it can't: another group knows what follows.
+    /// The error that ends a single-group watch at a slot migration: another group has the later
+    /// changes.
     fn end_at(&self, change: &Change<'_>) -> Option<Status> {
         match (self, change) {
             (Self::One { several_groups, .. }, Change::Left { .. } | Change::Came { .. }) => {
@@ -160,7 +162,7 @@ impl Changes {
         }
     }
 
-    /// Says that everything that the client wants to know comes behind this.
+    /// The first response, which reports the position at which the watch starts.
     fn begun(&self) -> pb::WatchResponse {
         let before = |place: LogIndex| place.get().saturating_sub(1);
         match self {
@@ -218,7 +220,7 @@ impl Begun {
         }
     }
 
-    /// `None` when the client is gone.
+    /// Streams the changes. Returns `None` if the client has disconnected.
     async fn tell(mut self, handle: &Handle, answers: &Answers) -> Option<Status> {
         let mut sent = origin(handle);
         let begun = pb::WatchResponse {

@@ -16,7 +16,7 @@ pub(crate) struct Access<'a> {
 }
 
 impl<'a> Access<'a> {
-    /// Authenticates by users that are at most a second old.
+    /// Authenticates against a user list that is at most a second old.
     pub(crate) async fn confirmed(
         handle: &'a Handle,
         request: &'a Request,
@@ -24,8 +24,8 @@ impl<'a> Access<'a> {
         Self::new(handle, request, false).await
     }
 
-    /// As [`Self::confirmed`], but a node without a quorum judges a local client by the users that
-    /// it last knew. That is when an operator needs its status most.
+    /// As [`Self::confirmed`], but a node without a quorum authenticates a local client against its
+    /// last known users. That is when an operator needs its status most.
     pub(crate) async fn for_status(
         handle: &'a Handle,
         request: &'a Request,

@@ -20,7 +20,7 @@ use thiserror::Error;
 use crate::page::Page;
 pub use page::{Recorder, Sources};
 
-/// How often histograms are condensed, so that they don't grow between scrapes.
+/// The interval of histogram upkeep, which bounds their memory between scrapes.
 const UPKEEP: Duration = Duration::from_secs(5);
 
 /// Why the HTTP frontend could not start or stopped.
@@ -93,7 +93,7 @@ impl HttpServer {
     }
 }
 
-/// Condenses histograms, for ever.
+/// Runs histogram upkeep. Never returns.
 async fn upkeep(recorder: Option<Recorder>) {
     let mut tick = tokio::time::interval(UPKEEP);
     loop {

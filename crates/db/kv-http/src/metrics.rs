@@ -9,7 +9,7 @@ use listen::Tls;
 
 use crate::page::Sources;
 
-/// Everything that isn't in the recorder.
+/// Renders the metrics that are not in the recorder.
 pub(super) fn render(sources: &Sources) -> Exposition {
     let mut text = Exposition::default();
     for frontend in &sources.frontends {
@@ -135,7 +135,7 @@ fn line(line: &LineStatus, text: &mut Exposition) {
     }
 }
 
-/// The numbers of a node's status: name, what it is, value.
+/// The gauges of a node's status: name, description, value.
 fn gauges(status: &NodeStatus) -> [(&'static str, &'static str, u64); 16] {
     let NodeStatus { disk, data, .. } = status;
     [

@@ -1,4 +1,4 @@
-//! A connection that fails over to the next address, and repeats what is safe to repeat.
+//! A connection that fails over to the next address, and retries idempotent requests.
 
 use std::time::{Duration, Instant};
 

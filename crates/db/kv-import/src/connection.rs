@@ -21,7 +21,7 @@ use crate::request::{Request, error_of, info};
 
 const READ_BYTES: usize = 64 << 10;
 
-/// The codes of errors that pass, such as those during an election.
+/// The codes of transient errors, such as those during an election.
 const TRANSIENT: [&str; 7] = [
     "BUSY",
     "CLUSTERDOWN",

@@ -35,7 +35,7 @@ pub(crate) enum Expiry {
 #[derive(Debug)]
 pub(crate) struct Converter {
     pub(crate) expiry: Expiry,
-    /// The database that is selected when the replication stream behind the dump begins.
+    /// The database that is selected at the start of the replication stream after the dump.
     pub(crate) stream_database: u64,
     state: State,
 }

@@ -10,7 +10,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Twice this is below the latest deadline of a hash field, which is 2^46.
 const HOLD_MS: u64 = 35_000_000_000_000;
 
-/// Earlier dates have passed just as well, and a clock correction cannot move this one below 0.
+/// Earlier dates are clamped to this one: it has passed too, and a clock correction cannot move it
+/// below 0.
 const EARLIEST_MS: u64 = 1_000_000_000;
 
 /// Holds the deadlines of one import, and remembers which kinds it has seen.

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-/// The reason why an import could not go on.
+/// The reason why an import failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {

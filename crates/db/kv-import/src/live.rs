@@ -25,7 +25,8 @@ use crate::translate::Translator;
 /// A transaction of the source stays in one plan up to this multiple of a plan's usual size.
 const TRANSACTION_FACTOR: usize = 16;
 
-/// The replication stream behind a dump. It is received in the background until this is dropped.
+/// The replication stream that follows a dump. It is received in the background until this is
+/// dropped.
 pub(crate) struct Stream {
     source: Client,
     spool: Arc<Spool>,

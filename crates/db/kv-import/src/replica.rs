@@ -1,4 +1,4 @@
-//! The replica's side of Redis replication: `PSYNC`, the dump, and the stream of writes behind it.
+//! The replica's side of Redis replication: `PSYNC`, the dump, and the stream of writes after it.
 
 use std::convert::Infallible;
 use std::fs::File;

@@ -13,7 +13,7 @@ use crate::plan::Plan;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The lines of one kind, except for losses. One refused `SWAPDB` can make every key differ.
+/// The most lines of one kind, except for losses. One refused `SWAPDB` can make every key differ.
 const LINES_MAX: u64 = 1_000;
 
 #[derive(Clone)]

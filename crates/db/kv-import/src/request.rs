@@ -8,7 +8,7 @@ use resp::Value;
 /// The bytes of a key or value that a message shows.
 const QUOTED_BYTES_MAX: usize = 200;
 
-/// The commands whose first argument does not say what they change.
+/// The commands whose first argument does not identify what they change.
 const SECOND_MATTERS: [&str; 4] = ["BITOP", "MSETEX", "SWAPDB", "XGROUP"];
 
 /// A command's name and arguments. It is never empty.

@@ -13,7 +13,7 @@ use thiserror::Error;
 use super::request::Nonsense;
 use super::values;
 
-/// Why a request was not done, or may not have been.
+/// Why a request failed, or has an unknown outcome.
 #[derive(Debug, Error)]
 pub(super) enum Failure {
     #[error(transparent)]
@@ -44,7 +44,7 @@ pub(super) enum Failure {
     Internal(Option<Reply>),
 }
 
-/// Whether a write was done.
+/// Converts the reply to a write into a result.
 pub(super) fn written(reply: Option<Reply>) -> Result<(), Failure> {
     match reply {
         Some(Reply::Ok | Reply::Integer(_)) => Ok(()),
@@ -54,7 +54,7 @@ pub(super) fn written(reply: Option<Reply>) -> Result<(), Failure> {
     }
 }
 
-/// What a read in the log has found; an empty string if there is nothing.
+/// The value from a read that ran in the log; an empty string if the key is absent.
 pub(super) fn found(reply: Reply) -> Result<Bytes, Failure> {
     match reply {
         Reply::Value(found) => Ok(found.unwrap_or_default()),
@@ -63,8 +63,8 @@ pub(super) fn found(reply: Reply) -> Result<Bytes, Failure> {
     }
 }
 
-/// What is applied here: a key's version, and the string that it holds. Version 0 and an empty string if
-/// there is none.
+/// Reads a key's version and string from the locally applied state. An absent key has version 0 and
+/// an empty string.
 pub(super) fn look(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
     let view = handle.database().view();
     if !view.has_all_slots() {
@@ -84,7 +84,7 @@ fn string(record: Option<(Meta, Bytes)>) -> Result<(u64, Bytes), Failure> {
     }
 }
 
-/// The same as it certainly is, wherever it is.
+/// As `look`, but linearizable, and from whichever group has the key.
 async fn present(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
     if !handle.database().is_sharded() {
         handle.database().read_barrier().await?;
@@ -100,7 +100,7 @@ async fn present(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
     }
 }
 
-/// How many bytes a key holds here.
+/// The length of a key's value in the local state.
 pub(super) fn held_bytes(handle: &Handle, key: &[u8]) -> Result<usize, EngineError> {
     let view = handle.database().view();
     let found = view.get(key)?;

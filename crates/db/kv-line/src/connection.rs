@@ -45,7 +45,7 @@ pub(super) enum End {
 
 /// A request that runs with others.
 struct Pending {
-    /// The number of its line.
+    /// Its line number.
     line: u64,
     what: What,
 }
@@ -62,11 +62,11 @@ impl Pending {
 enum What {
     /// It has a command in the batch.
     Write,
-    /// It has one if there are writes in the batch.
+    /// It has a command in the batch only if the batch has writes.
     Get(Bytes),
-    /// It has its place among the answers.
+    /// An invalid line, whose error keeps its position among the replies.
     Nonsense(Nonsense),
-    /// The same, for a request that may not run.
+    /// A refused request, whose error keeps its position among the replies.
     Refused(Failure),
 }
 
@@ -74,18 +74,18 @@ enum What {
 pub(super) struct Connection {
     handle: Handle,
     caller: Caller,
-    /// For counting wrong passwords.
+    /// The client's source, by which failed logins are counted.
     source: String,
     reader: ReadHalf,
-    /// What the client takes up here, if there is a limit.
+    /// The client's use of its memory quota, if there is one.
     held: Option<Held>,
     lines: Lines,
-    /// Lines so far.
+    /// The number of lines so far.
     count: u64,
     pending: Vec<Pending>,
     /// The commands of `pending`. Empty if it has no writes.
     batch: Batch,
-    /// Bytes that the reads in `batch` may bring back.
+    /// The bytes that the reads in `batch` may return.
     read_bytes: usize,
     outlet: Outlet,
     stopping: watch::Receiver<bool>,
@@ -152,7 +152,7 @@ impl Connection {
         end
     }
 
-    /// Runs a line's request, or lets it wait for others: whether there may be more lines.
+    /// Runs a line's request, or queues it with others. Returns false if no more lines may follow.
     async fn begin(&mut self, line: Line) -> bool {
         if self.pending.len() >= limits::BATCH_REQUESTS_MAX
             || self.batch.bytes().len() >= limits::BATCH_BYTES_AIM
@@ -210,7 +210,7 @@ impl Connection {
         true
     }
 
-    /// Whether the client may have this done.
+    /// Checks that the client may run a request.
     async fn check(&mut self, request: &Request<'_>) -> Result<(), Failure> {
         let permissions = self.handle.admission().permissions();
         if !permissions.is_present(&self.caller) {
@@ -274,7 +274,8 @@ impl Connection {
         self.wait(What::Get(key));
     }
 
-    /// Lets the log answer a read, unless that may be too much for it or people read it.
+    /// Adds a read to the batch. Returns false if its reply may be too large, or reads are kept out
+    /// of the log.
     fn push_read(&mut self, key: &[u8]) -> bool {
         let Ok(held) = access::held_bytes(&self.handle, key) else {
             return false;
@@ -291,7 +292,7 @@ impl Connection {
         true
     }
 
-    /// Runs and answers what waits.
+    /// Runs and answers the pending requests.
     async fn execute(&mut self) {
         if self.pending.is_empty() {
             return;
@@ -362,7 +363,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Answers that a line's request was not done.
+    /// Replies with an error for a line's request.
     async fn fail(&mut self, line: u64, why: Failure) {
         self.handle.admission().line_counters().errors += 1;
         self.outlet
@@ -383,7 +384,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Notes how much of a line is here.
+    /// Charges the buffered input to the client's quota.
     fn hold(&mut self) -> Result<(), TooMuch> {
         let bytes = self.lines.input().len();
         self.held.as_mut().map_or(Ok(()), |held| held.set(bytes))
@@ -420,7 +421,7 @@ async fn read(reader: &mut ReadHalf, input: &mut BytesMut) -> io::Result<usize> 
     reader.read_buf(input).await
 }
 
-/// An answer that says why there is no other. It holds no colon, which all values have before them.
+/// An error reply. It contains no colon, unlike a reply with a value.
 fn error_line(line: u64, why: &impl Display) -> String {
     format!("ERR line {line}, {why}")
         .replace(':', ";")

@@ -4,7 +4,7 @@ use super::lines::{Line, Lines};
 use super::request::{Request, parse};
 use super::values;
 
-/// Lines are short here, so that too long ones come up.
+/// A small limit, so that overlong lines occur.
 const LINE_BYTES_MAX: usize = 64;
 
 /// Fuzzes the line parser with input split into chunks whose size is the first byte.
@@ -28,7 +28,7 @@ pub fn fuzz_lines(data: &[u8]) {
     }
 }
 
-/// The lines of an input that arrives in pieces, and whether one was begun at its end.
+/// The lines of an input that arrives in chunks, and whether it ends with a partial line.
 fn cut(input: &[u8], piece: usize) -> (Vec<Line>, bool) {
     let mut lines = Lines::new(LINE_BYTES_MAX);
     let mut found = Vec::new();

@@ -4,13 +4,13 @@ use core::time::Duration;
 
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// A line without its newline: a key, and 1 MiB for the rest.
+/// The longest line, without its newline: a key, and 1 MiB for the rest.
 pub(super) const LINE_BYTES_MAX: usize = (1 << 20) + KEY_BYTES_MAX;
 
-/// Bytes that one read asks for.
+/// The size of one socket read.
 pub(super) const READ_BYTES: usize = 16 << 10;
 
-/// Answers that wait for a client, and their bytes.
+/// The most replies queued for a client, and their bytes.
 pub(super) const ANSWERS_MAX: usize = 500;
 /// See [`ANSWERS_MAX`].
 pub(super) const ANSWER_BYTES_MAX: usize = 32 << 20;
@@ -19,17 +19,17 @@ pub(super) const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// client that does not read.
 pub(super) const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
-/// A client for which [`ANSWERS_MAX`] answers wait, and which has taken nothing for so long, isn't
-/// reading: what is beyond is dropped. Until then its requests wait.
+/// A client with [`ANSWERS_MAX`] queued replies that reads nothing for this long is stalled:
+/// further replies are dropped. Until then its requests wait.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Requests of one client that run together.
+/// The most requests of one client that run together.
 pub(super) const BATCH_REQUESTS_MAX: usize = 4_096;
 
 /// Encoded bytes of writes that are proposed together; a single one may have more.
 pub(super) const BATCH_BYTES_AIM: usize = 512 << 10;
 
-/// Bytes of values that the reads in one batch of writes may bring back.
+/// The most bytes of values that the reads in one batch of writes may return.
 pub(super) const READ_BYTES_IN_BATCH_MAX: usize = 4 << 20;
 
 const _: () = assert!(

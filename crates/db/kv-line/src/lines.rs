@@ -3,23 +3,23 @@
 use bytes::{Bytes, BytesMut};
 use memchr::memchr;
 
-/// What stood between two newlines.
+/// One line of input.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Line {
     /// The line, without its newline and a carriage return before it.
     Whole(Bytes),
-    /// It was longer than may be, and isn't kept.
+    /// The line exceeded the limit, and is discarded.
     TooLong,
 }
 
-/// Input that is not yet cut.
+/// Buffered input that is not yet split into lines.
 #[derive(Debug)]
 pub(super) struct Lines {
     bytes_max: usize,
     input: BytesMut,
-    /// So many bytes of `input` hold no newline.
+    /// The number of leading bytes of `input` known to have no newline.
     searched: usize,
-    /// What comes up to the next newline belongs to a line that was too long.
+    /// The input up to the next newline belongs to an overlong line.
     is_skipping: bool,
 }
 
@@ -34,18 +34,19 @@ impl Lines {
         }
     }
 
-    /// Changes the longest line that is kept.
+    /// Changes the limit on line length.
     pub(super) const fn set_limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
 
-    /// Where input is added. It holds no more than one line, and what was added last, once
-    /// [`Self::take`] has no more.
+    /// The input buffer. Once [`Self::take`] returns `None`, it holds at most one line plus the
+    /// input that was added last.
     pub(super) const fn input(&mut self) -> &mut BytesMut {
         &mut self.input
     }
 
-    /// The next line, if it has arrived. One that is too long is told as soon as that is known.
+    /// The next line, if it has arrived. An overlong line is reported as soon as it exceeds the
+    /// limit.
     pub(super) fn take(&mut self) -> Option<Line> {
         loop {
             let Some(found) = memchr(b'\n', &self.input[self.searched..]) else {
@@ -68,7 +69,7 @@ impl Lines {
         }
     }
 
-    /// There is no newline yet: keeps what may become a line.
+    /// Keeps a partial line, unless it is already too long.
     fn hold(&mut self) -> Option<Line> {
         let is_too_long = !self.is_skipping && self.input.len() > self.bytes_max;
         self.is_skipping |= is_too_long;
@@ -79,7 +80,7 @@ impl Lines {
         is_too_long.then_some(Line::TooLong)
     }
 
-    /// Whether there is the beginning of a line that nothing was said about.
+    /// Whether there is a partial line that has not been reported.
     pub(super) fn has_rest(&self) -> bool {
         !self.input.is_empty()
     }

@@ -31,19 +31,19 @@ pub(super) struct Outlet {
     has_dropped: bool,
 }
 
-/// The queue and the socket that it flows into.
+/// The reply queue and its socket.
 struct Pipe {
     writer: WriteHalf,
     queue: Queue,
-    /// Since when the client has taken nothing, although there is something.
+    /// The time since which the client has read none of its pending replies.
     stuck_since: Option<Instant>,
-    /// Nothing can be sent any more. What the client has asked for before is done all the same, and how
-    /// the connection ended is told by reading from it.
+    /// Sending has failed. Requests already received still run, and the read side reports how the
+    /// connection ended.
     is_broken: bool,
 }
 
 impl Pipe {
-    /// Sends some of what waits: whether there was something to send.
+    /// Sends some queued bytes. Returns whether there were any to send.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<bool> {
         let text = self.queue.front();
         if text.is_empty() {
@@ -66,7 +66,7 @@ impl Pipe {
         Poll::Ready(true)
     }
 
-    /// Sends all that waits.
+    /// Sends all queued replies.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while ready!(self.poll_send(context)) {}
         // What was encrypted may wait for the socket. Whether that breaks is told by reading from it.
@@ -95,7 +95,7 @@ impl Outlet {
         }
     }
 
-    /// Answers with a line that consists of some parts; waits or drops it if too many do already.
+    /// Queues a reply line made of `parts`. If the queue is full, waits or drops the reply.
     pub(super) async fn answer(&mut self, parts: &[&[u8]]) {
         let bytes = parts.iter().map(|part| part.len()).sum::<usize>() + 1;
         if self.make_room(bytes).await {
@@ -115,7 +115,7 @@ impl Outlet {
         }
     }
 
-    /// Waits until there is room, unless the client doesn't read: whether there is.
+    /// Waits for room in the queue. Returns false if the client stalls or the frontend stops first.
     async fn make_room(&mut self, bytes: usize) -> bool {
         let Self { pipe, stopping, .. } = self;
         while !pipe.queue.has_room(bytes) {
@@ -135,7 +135,7 @@ impl Outlet {
         true
     }
 
-    /// Sends what waits while something else is waited for.
+    /// Awaits `work`, and sends queued replies meanwhile.
     pub(super) async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|context| {
@@ -146,7 +146,7 @@ impl Outlet {
         .await
     }
 
-    /// Sends what waits, as long as the node serves; then only what the client takes at once.
+    /// Flushes the queue and closes. During shutdown, sends only what the socket accepts at once.
     pub(super) async fn finish(&mut self) {
         let Self { pipe, stopping, .. } = self;
         tokio::select! {

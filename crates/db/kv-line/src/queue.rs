@@ -9,36 +9,36 @@ use super::limits::{ANSWER_BYTES_MAX, ANSWERS_MAX};
 /// Memory that an empty queue keeps.
 const BYTES_KEPT: usize = 2 << 10;
 
-/// Answers in the order in which they are sent, and how many are missing behind them.
+/// Replies in sending order, and the number dropped after them.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     text: BytesMut,
-    /// How many bytes of `text` each answer has; never zero.
+    /// The length of each reply in `text`; never zero.
     lengths: VecDeque<usize>,
-    /// Answers that were dropped behind the last one.
+    /// The replies dropped since the last queued one.
     dropped: u64,
 }
 
 impl Queue {
-    /// Whether an answer of so many bytes may be added.
+    /// Whether a reply of this many bytes fits.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         // A gap gets a line, too.
         let answers = self.lengths.len() + usize::from(self.dropped > 0);
         answers < ANSWERS_MAX && self.text.len() + bytes <= ANSWER_BYTES_MAX
     }
 
-    /// Adds an answer that consists of some parts.
+    /// Adds a reply made of `parts`.
     pub(super) fn push(&mut self, parts: &[&[u8]]) {
         self.tell_gap();
         self.add(parts);
     }
 
-    /// Notes that an answer is missing here.
+    /// Counts a dropped reply.
     pub(super) const fn skip(&mut self) {
         self.dropped += 1;
     }
 
-    /// What is to be sent next; empty if there is nothing.
+    /// The bytes to send next; empty if there are none.
     pub(super) fn front(&mut self) -> &[u8] {
         if self.text.is_empty() {
             self.tell_gap();
@@ -46,7 +46,7 @@ impl Queue {
         &self.text
     }
 
-    /// Removes the first so many bytes, which were sent.
+    /// Removes the leading `bytes` bytes, which were sent.
     pub(super) fn sent(&mut self, bytes: usize) {
         self.text.advance(bytes);
         let mut left = bytes;
@@ -85,7 +85,7 @@ impl Queue {
 mod tests {
     use super::*;
 
-    /// Takes all that waits, a few bytes at a time.
+    /// Drains the queue, a few bytes at a time.
     fn drain(queue: &mut Queue) -> String {
         let mut text = Vec::new();
         while !queue.front().is_empty() {

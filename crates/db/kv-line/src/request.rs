@@ -5,10 +5,10 @@ use thiserror::Error;
 
 use super::limits::LINE_BYTES_MAX;
 
-/// A line that makes sense.
+/// A valid request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Request<'a> {
-    /// Adds a value to the key's.
+    /// Appends a value to the key's values.
     Put { key: &'a [u8], value: &'a [u8] },
     /// Answers with the key's values.
     Get { key: &'a [u8] },
@@ -20,11 +20,11 @@ pub(super) enum Request<'a> {
         old: &'a [u8],
         new: &'a [u8],
     },
-    /// Says who asks from now on.
+    /// Authenticates the connection.
     Auth { name: &'a [u8], password: &'a [u8] },
 }
 
-/// What is wrong with a line that doesn't. The texts hold no colon: that is how clients tell them from
+/// Why a line is invalid. The messages contain no colon, which is how clients tell them from
 /// values.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub(super) enum Nonsense {
@@ -50,12 +50,13 @@ pub(super) enum Nonsense {
     TooLong,
     #[error("it ended without a newline, so it was not executed")]
     Unfinished,
-    /// A web page can make a browser send this to a port of its victim, with requests in the body.
+    /// An HTTP request. A web page can make a browser send one to its victim's port, with commands
+    /// in the body.
     #[error("this is no web server")]
     Http,
 }
 
-/// Reads a line, which has no newline any more. Requests may be written in any case.
+/// Parses a line without its newline. Request names are case-insensitive.
 pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, Nonsense> {
     let mut fields = line.split(|&byte| byte == b':');
     let word = fields.next().unwrap_or_default();
@@ -91,7 +92,7 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, Nonsense> {
     }
 }
 
-/// Whether this is the first line of an HTTP request: the version stands at its end.
+/// Whether this is an HTTP request line, which ends with the version.
 fn is_http(line: &[u8]) -> bool {
     let version = line.rsplit(|&byte| byte == b' ').next();
     version.is_some_and(|version| version.starts_with(b"HTTP/"))

@@ -104,7 +104,7 @@ impl LineServer {
     }
 }
 
-/// Takes connections in.
+/// Accepts connections.
 struct Acceptor {
     handle: Handle,
     entrance: Entrance,
@@ -164,7 +164,7 @@ impl Acceptor {
     }
 }
 
-/// Tells a client that there are too many.
+/// Refuses a client because the connection limit is reached.
 async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     // The socket's buffer is empty, so this doesn't wait.
     stream
@@ -178,14 +178,14 @@ fn check(ended: Result<(), JoinError>) {
     }
 }
 
-/// A client that is counted as there, until this is dropped.
+/// Counts a client as connected until it is dropped.
 struct Presence {
     handle: Handle,
     _visit: Registration,
 }
 
 impl Presence {
-    /// `None` if there are too many.
+    /// `None` if the connection limit is reached.
     fn new(handle: &Handle, clients_max: usize, peer: SocketAddr) -> Option<Self> {
         let mut line = handle.admission().line_counters();
         if line.active >= clients_max as u64 {

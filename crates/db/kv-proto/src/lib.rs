@@ -26,7 +26,7 @@ pub mod kv {
     }
 }
 
-/// Package `kontiki.classic.v1`: `SET` and `GET` in words.
+/// Package `kontiki.classic.v1`: textual `SET` and `GET` commands.
 pub mod classic {
     /// The first version of the package.
     pub mod v1 {
@@ -58,7 +58,7 @@ pub mod lock {
     }
 }
 
-/// Package `kontiki.shard.v1`: which group has which slots.
+/// Package `kontiki.shard.v1`: the assignment of slots to groups.
 pub mod shard {
     /// The first version of the package.
     pub mod v1 {

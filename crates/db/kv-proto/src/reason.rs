@@ -20,7 +20,7 @@ pub const OUTCOME_REJECTED: &str = "rejected";
 const DOMAIN: &str = "kontiki";
 const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 
-/// The write may have been executed, or may be still.
+/// The write may have been executed, or may still be.
 pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 
 /// The lock isn't held under the token that the request names.
@@ -52,7 +52,7 @@ struct ErrorInfo {
     domain: String,
 }
 
-/// A status that gives its reason.
+/// A status with a machine-readable reason.
 #[must_use]
 pub fn failed(code: Code, message: impl Into<String>, reason: &str) -> Status {
     let message = message.into();
@@ -71,7 +71,7 @@ pub fn failed(code: Code, message: impl Into<String>, reason: &str) -> Status {
     Status::with_details(code, message, rich.encode_to_vec().into())
 }
 
-/// The reason that a status gives; empty if there is none.
+/// The reason in a status; empty if there is none.
 #[must_use]
 pub fn of_status(status: &Status) -> String {
     let rich = RichStatus::decode(status.details()).unwrap_or_default();

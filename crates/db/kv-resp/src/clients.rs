@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use crate::limits;
 use crate::pushes::Pushes;
 
-/// What a client says about itself.
+/// The labels that a client sets for itself.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Labels {
     pub(super) name: Vec<u8>,
@@ -25,7 +25,7 @@ pub(super) struct Labels {
     pub(super) library_version: Vec<u8>,
 }
 
-/// What others may know about a connection, and the way to end it.
+/// A connection's shared state, and the means to close it.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) id: u64,
@@ -36,9 +36,9 @@ pub(super) struct Client {
     /// On TLS connections: the name that the client sent (SNI), or else one from the certificate.
     pub(super) server_name: OnceLock<Box<str>>,
     pub(super) labels: Mutex<Labels>,
-    /// Who it is, as its connection last saw it.
+    /// The client's identity, as its connection last saw it.
     pub(super) caller: Mutex<Caller>,
-    /// It changes users itself, perhaps its own password.
+    /// The client is changing users, perhaps its own password.
     pub(super) is_changing: AtomicBool,
     pub(super) resp3: AtomicBool,
     pub(super) no_evict: AtomicBool,
@@ -48,7 +48,7 @@ pub(super) struct Client {
     database: AtomicU8,
     /// The last command, by its index in the table.
     pub(super) last_command: AtomicU16,
-    /// Milliseconds after `since` when it was last heard.
+    /// The time of its last input, in milliseconds after `since`.
     pub(super) heard_ms: AtomicU64,
     pub(super) pushes: Mutex<Pushes>,
     /// Absent until the client can be sent a notice.
@@ -68,7 +68,7 @@ impl Client {
         self.database.store(database, Ordering::Relaxed);
     }
 
-    /// Whether the connection was told to end; if not, `waker` is called when it is.
+    /// Ready once the connection was asked to close; until then `waker` is registered.
     #[inline]
     pub(super) fn poll_stopped(&self, waker: &Waker) -> Poll<()> {
         let mut slot = self.waker.lock();
@@ -82,7 +82,7 @@ impl Client {
         Poll::Pending
     }
 
-    /// Ends the connection when it next waits for the client.
+    /// Closes the connection when it next waits for the client.
     pub(super) fn stop(&self) {
         let waker = {
             let slot = self.waker.lock();
@@ -148,7 +148,7 @@ impl Client {
         self.caller.lock().who().map(|known| known.name.to_vec())
     }
 
-    /// The host under which the client reaches this node: what its certificate is for, or else the
+    /// The host by which the client reaches this node: the TLS server name, or else the local
     /// address.
     pub(super) fn host(&self) -> String {
         let name = self.server_name.get();
@@ -276,8 +276,8 @@ impl Clients {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// Ends the connections of clients whose user is gone, has another password, or has lost the
-    /// permission for something that is pushed to them.
+    /// Disconnects clients whose user was deleted, has another password, or has lost the permission
+    /// for something that is pushed to them.
     pub(super) fn expel(&self, permissions: &Permissions) {
         for client in self.list() {
             let is_gone = || {
@@ -293,7 +293,7 @@ impl Clients {
         }
     }
 
-    /// Tells all connections to end, and waits until they have.
+    /// Asks all connections to close, and waits until they have.
     pub(super) async fn stop_all(&self) {
         loop {
             let empty = self.empty.notified();

@@ -1,12 +1,13 @@
-//! One client: read what it sent, run all of it, answer with one write.
+//! One client connection: reads its pipelined requests, runs them, and replies with one write.
 //!
-//! A pipeline is cut into segments of one kind. Consecutive writes become one batch and one
+//! A pipeline is split into segments of one kind. Consecutive writes become one batch and one
 //! proposal; consecutive reads share one view, with one check of the lease before and one after.
-//! Segments run one after the other, so replies keep their order and a read sees the writes
-//! before it. A few reads between writes join their batch ([`batch`]): a segment for each would
-//! cost a commit each. So do all reads of keys that this node does not have.
+//! Segments run one after the other, so replies keep their order and a read sees the writes before
+//! it. A few reads between writes join their batch ([`batch`]), since separate segments would cost
+//! a commit each. So do all reads of keys that this node does not have.
 //!
-//! An idle connection holds no input buffer. One that doesn't read its replies isn't read from.
+//! An idle connection holds no input buffer. A client that does not read its replies gets
+//! backpressure.
 
 mod auth;
 mod batch;
@@ -56,7 +57,7 @@ enum Pending {
     Reply(Command, Shape),
     /// From the state machine, formatted by the read whose request is at this offset of the input.
     Read(Command, Read, usize),
-    /// Known already: the command was refused before it got into the batch.
+    /// Already known: the command was refused before it joined the batch.
     Error(CommandError),
 }
 
@@ -64,7 +65,7 @@ enum Pending {
 enum Next {
     /// All complete requests are answered.
     Read,
-    /// There is a lot of output.
+    /// The output buffer is full.
     Flush,
     /// The batch must run before anything else can.
     Execute,
@@ -72,17 +73,17 @@ enum Next {
     Barrier,
     /// A read of the whole keyspace must run.
     Listing(Command, ListingHandler),
-    /// What was queued must run.
+    /// The queued transaction must run.
     Transaction,
     /// Scripts must run.
     Scripts(Command),
-    /// The versions of some keys must be noted.
+    /// The versions of watched keys must be read.
     Watch,
     /// A command may have to wait for an element.
     Block(Command, Box<BlockingCommand>),
-    /// A lock is wanted.
+    /// A lock must be acquired.
     Lock,
-    /// This node must find out whether it knows the users.
+    /// This node must confirm that its user list is current.
     Prove,
     /// The client authenticates.
     SignIn(Command, Control),
@@ -92,9 +93,9 @@ enum Next {
     Slots(Control),
     /// Commands wait for other nodes.
     Deferred,
-    /// The client asked for a pause.
+    /// The client requested a pause.
     Sleep(Duration),
-    /// The output is the last.
+    /// The connection closes after this output.
     Close,
 }
 
@@ -103,25 +104,25 @@ pub(super) struct Connection {
     frontend: Arc<Frontend>,
     client: Arc<Client>,
     auth: Auth,
-    /// Which thread this runs on, and so which counters are its own.
+    /// The index of the thread that runs it, which selects its counters.
     thread: usize,
     stream: Stream,
-    /// What the client takes up here, if there is a limit.
+    /// The client's use of its memory quota, if there is one.
     held: Option<Held>,
     pushes: Option<Arc<kv_node::node::push::PushQueue>>,
     protocol: Protocol,
     decoder: Decoder,
     input: BytesMut,
-    /// How much of the input is answered.
+    /// The bytes of input that are answered.
     done: usize,
-    /// How much of the input has qualified keys, if a database other than 0 is selected.
+    /// The bytes of input whose keys are qualified, if a database other than 0 is selected.
     qualified: usize,
-    /// How much of the input has had the keys of its reads prefetched.
+    /// The bytes of input whose reads have had their keys prefetched.
     prefetched: usize,
-    /// How much the next read asks for.
+    /// The size of the next socket read.
     read_bytes: usize,
-    /// When the last input arrived. One clock reading serves several purposes: at this speed
-    /// they are a few percent of the work.
+    /// When the last input arrived. One clock reading serves several purposes, because at this rate
+    /// readings cost a few percent of the CPU time.
     arrived: Instant,
     output: BytesMut,
     batch: Batch,
@@ -129,9 +130,9 @@ pub(super) struct Connection {
     budget: Budget,
     /// This replica cannot follow the leader, so the reads of the next batch run there.
     reads_at_leader: bool,
-    /// What was queued since `MULTI`.
+    /// The commands queued since `MULTI`.
     transaction: Option<transaction::Queue>,
-    /// On which terms the open transaction runs.
+    /// The idempotency token and fence of the open transaction.
     terms: once::KeptTerms,
     watched: watched::Watched,
     pop_session: PopSession,
@@ -179,7 +180,7 @@ impl Connection {
         }
     }
 
-    /// Serves until the client leaves, is told to, or breaks the protocol.
+    /// Serves until the client disconnects, is closed, or violates the protocol.
     pub(super) async fn run(mut self) -> io::Result<()> {
         let served = self.serve().await;
         self.stream.close().await;
@@ -236,7 +237,7 @@ impl Connection {
         }
     }
 
-    /// Runs requests until something has to be waited for.
+    /// Runs requests until one must wait.
     fn process(&mut self) -> Next {
         if let Some(next) = self.check_permissions() {
             return next;
@@ -391,7 +392,7 @@ impl Connection {
         }
     }
 
-    /// Notes that a command ran.
+    /// Counts a call of a command.
     #[inline]
     fn count(&self, command: Command) {
         self.frontend.stats.thread(self.thread).calls[usize::from(command.index)].add(1);
@@ -400,7 +401,7 @@ impl Connection {
             .store(command.index, Ordering::Relaxed);
     }
 
-    /// Answers with an error, behind the replies that are still to come.
+    /// Replies with an error, after the pending replies.
     #[cold]
     fn refuse(&mut self, error: CommandError) {
         self.spoil_transaction();
@@ -420,16 +421,16 @@ impl Drop for Connection {
     }
 }
 
-/// Why a request names no command that can run.
+/// Why a request is rejected.
 enum Rejected {
     Error(CommandError),
     /// The client may not run it.
     Denied(Box<Denial>),
-    /// A browser that was tricked into talking to a database.
+    /// An HTTP request, perhaps from a browser in a cross-protocol attack.
     Hangup,
 }
 
-/// The command that a request names, if it is known and gets as many arguments as it wants.
+/// The command that a request names, if it is known and its arity matches.
 #[inline]
 fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected> {
     match frontend.commands.lookup(request) {

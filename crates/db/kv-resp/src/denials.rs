@@ -1,4 +1,4 @@
-//! What clients were not allowed to do, for `ACL LOG`.
+//! Denied commands and failed authentications, for `ACL LOG`.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -9,18 +9,18 @@ use super::clients::Client;
 use super::commands::describe_client;
 use super::session::Frontend;
 
-/// Entries that are kept.
+/// The most entries that are kept.
 const KEPT_MAX: usize = 128;
 
-/// The same again within this time is counted, not listed.
+/// A repeated denial within this time is counted in the existing entry.
 const GROUPED: Duration = Duration::from_secs(60);
-/// Entries that are looked at for that.
+/// The number of recent entries that are searched for a repeat.
 const GROUPED_AMONG: usize = 10;
 
 /// Bytes of a key or name that are kept.
 const OBJECT_BYTES_MAX: usize = 1_024;
 
-/// What was not allowed.
+/// The kind of a denial.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Reason {
     Command,
@@ -40,7 +40,7 @@ impl Reason {
     }
 }
 
-/// One line of the list.
+/// One entry of the log.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) id: u64,
@@ -55,7 +55,7 @@ pub(super) struct Entry {
     pub(super) last: Instant,
 }
 
-/// The latest first.
+/// The log, newest entry first.
 #[derive(Debug, Default)]
 pub(super) struct Denials(Mutex<Kept>);
 

@@ -6,19 +6,19 @@ use kv_core::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_node::node::push::PushLimits;
 use resp::Limits;
 
-/// Bytes that one read asks for at least.
+/// The smallest size of a socket read.
 pub(super) const READ_BYTES: usize = 16 << 10;
 
-/// Bytes that one read asks for at most, a large argument excepted. A client that sends more than
-/// is asked for is asked for more: what arrives together runs together, in one round of the disks.
+/// The largest size of a socket read, except for a large argument. Reads grow while a client fills
+/// them, because requests that arrive together share one disk sync.
 pub(super) const READ_BYTES_MAX: usize = 256 << 10;
 
-/// Bytes that one read asks for before authentication. This also bounds the error replies that an
+/// The size of a socket read before authentication. This also bounds the error replies that an
 /// unauthenticated client can leave unread.
 pub(super) const UNAUTHENTICATED_READ_BYTES: usize = 1 << 10;
 
-/// Room made ahead for a large argument that is arriving. More is made when this is full, so a
-/// client can't make the server reserve what it never sends.
+/// The most space reserved in advance for a large incoming argument. More is reserved only when it
+/// is full, so a client cannot make the server allocate what it never sends.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes of replies that are buffered, a single large one excepted. A client that does not read
@@ -28,31 +28,31 @@ pub(super) const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// Memory of an output buffer that an idle connection keeps.
 pub(super) const OUTPUT_BYTES_KEPT: usize = 2 << 10;
 
-/// Commands of one pipeline that are proposed together.
+/// The most commands of one pipeline that are proposed together.
 pub(super) const BATCH_COMMANDS_MAX: usize = 4_096;
 
 /// Encoded bytes of commands that are proposed together; a single command may have more.
 pub(super) const BATCH_BYTES_AIM: usize = 512 << 10;
 
-/// Bytes of a request whose command goes into the log: the encoded form is never larger.
+/// The largest request whose command enters the log. Its encoded form is never larger.
 pub(super) const WRITE_REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX;
 
-/// Reads of one pipeline that share a view, because a view holds up writes.
+/// The most reads of one pipeline that share a view, because a view blocks writes.
 pub(super) const READS_PER_VIEW_MAX: usize = 256;
 
 /// Less input than this has too few keys to prefetch them.
 pub(super) const PREFETCH_BYTES_MIN: usize = 64;
 
-/// Reads in a row that go into the log with the writes before them.
+/// The most consecutive reads that join the batch of the writes before them.
 pub(super) const READS_BEHIND_WRITES_MAX: usize = 16;
 
-/// Arguments of such a read.
+/// The most arguments of such a read.
 pub(super) const KEYS_BEHIND_WRITES_MAX: usize = 64;
 
-/// Bytes of values that such reads of one batch bring back at most.
+/// The most bytes of values that such reads of one batch return.
 pub(super) const VALUE_BYTES_BEHIND_WRITES_MAX: usize = 16 << 20;
 
-/// Keys that a client watches for its next transaction, and bytes of their names.
+/// The most keys that a client watches for its next transaction, and the bytes of their names.
 pub(super) const WATCHED_KEYS_MAX: usize = 1_024;
 pub(super) const WATCHED_BYTES_MAX: usize = 1 << 20;
 
@@ -86,7 +86,7 @@ pub(super) const BLOCKED_OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// The largest `slowlog-max-len`.
 pub(super) const SLOW_COMMANDS_MAX: i64 = 100_000;
 
-/// Connections that wait to be taken by their thread.
+/// The most accepted connections queued for one thread.
 pub(super) const HANDOFF_MAX: usize = 1_024;
 
 /// Bytes of a client's name, library name and version.
@@ -95,7 +95,7 @@ pub(super) const LABEL_BYTES_MAX: usize = 1_024;
 /// The longest `DEBUG SLEEP`.
 pub(super) const SLEEP_MAX: Duration = Duration::from_secs(60);
 
-/// What a client may send in one request.
+/// The limits of one request.
 pub(super) const REQUEST: Limits = Limits {
     bulk_bytes_max: VALUE_BYTES_MAX,
     arguments_max: 1 << 20,

@@ -10,7 +10,7 @@ const TICK: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Memory {
     pub(super) now: u64,
-    /// The most since it started.
+    /// The peak since the process started.
     pub(super) peak: u64,
 }
 

@@ -10,7 +10,7 @@ use kv_node::shards::follow::Places;
 use resp::{Encoder, Protocol};
 use tokio::sync::oneshot;
 
-/// The part of a client's state that concerns what it is sent unasked.
+/// The part of a client's state that concerns server pushes.
 #[derive(Debug, Default)]
 pub(super) struct Pushes {
     /// By [`Kind`], each name with the first revisions whose keyspace events it receives.
@@ -36,7 +36,7 @@ pub(super) struct Tracking {
     pub(super) is_inverted: bool,
 }
 
-/// The keys that a tracking client hears of.
+/// The keys for which a tracking client gets invalidations.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum TrackingMode {
     /// All that it reads.

@@ -1,4 +1,4 @@
-//! Randomness where nothing depends on its quality.
+//! Non-cryptographic random numbers.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -7,7 +7,7 @@ pub(super) fn number() -> u64 {
     RandomState::new().hash_one(0_u8)
 }
 
-/// So many random hexadecimal digits.
+/// A string of `digits` random hexadecimal digits.
 pub(super) fn hex(digits: usize) -> String {
     let mut text = String::new();
     while text.len() < digits {

@@ -19,7 +19,7 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(super) struct Scans(Mutex<HashMap<u64, Paused>>);
 
-/// The iterations that stand at one cursor. They cannot be told apart, so they share their slots.
+/// The iterations paused at one cursor. They cannot be told apart, so they share their slots.
 #[derive(Debug)]
 struct Paused {
     slots: SlotSet,

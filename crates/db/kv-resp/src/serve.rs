@@ -235,7 +235,7 @@ impl RespServer {
 }
 
 impl Frontend {
-    /// The counters added up.
+    /// The counters, summed over all threads.
     pub(crate) fn totals(&self) -> Totals {
         self.stats.totals()
     }
@@ -328,7 +328,7 @@ impl Acceptor {
     }
 }
 
-/// Tells a client that there are too many.
+/// Refuses a client because the connection limit is reached.
 async fn refuse(mut stream: TcpStream) {
     let mut line = BytesMut::new();
     Encoder::new(&mut line, Protocol::Resp2).error("ERR max number of clients reached");
@@ -336,7 +336,7 @@ async fn refuse(mut stream: TcpStream) {
     drop(stream.write_all(&line).await);
 }
 
-/// Lets a client in, unless it is told to end before.
+/// Performs the TLS handshake, if any, unless the connection is closed first.
 async fn greet(frontend: &Frontend, client: &Client, stream: TcpStream) -> io::Result<Stream> {
     let mut greeting = pin!(frontend.entrance.greet(stream, client.peer));
     let stream = poll_fn(|context| {

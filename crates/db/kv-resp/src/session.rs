@@ -34,9 +34,9 @@ pub(crate) struct Frontend {
     pub(super) run_id: String,
     /// The time and count of the last `INFO`, for operations per second.
     pub(super) sampled: Mutex<(Instant, u64)>,
-    /// What a client begins with, and what `RESET` brings back.
+    /// The initial read mode of a connection, which `RESET` restores.
     pub(super) read_only: bool,
-    /// How old reads of clients may be that said `READONLY`.
+    /// The staleness bound of reads after `READONLY`.
     pub(super) max_staleness: Duration,
     /// See [`super::serve::Options::shows_leaders`].
     pub(super) shows_leaders: bool,
@@ -84,12 +84,12 @@ impl Session<'_> {
 /// What happens after a command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Flow {
-    /// The next one.
+    /// The next command runs.
     Continue,
     /// The reply is sent and the connection closed.
     Close,
     /// The connection drops its transaction, its watched keys and its user.
     Reset,
-    /// A pause first.
+    /// The connection pauses first.
     Sleep(Duration),
 }

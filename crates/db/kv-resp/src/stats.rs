@@ -29,7 +29,7 @@ impl Counter {
     }
 }
 
-/// Buckets of a histogram: bucket `i` counts what took less than 2^i microseconds.
+/// Buckets of a histogram: bucket `i` counts durations below 2^i microseconds.
 pub(crate) const BUCKETS: usize = 24;
 
 /// Durations by powers of two.
@@ -141,7 +141,7 @@ pub(crate) struct Stats {
     threads: Box<[ThreadStats]>,
 }
 
-/// The counters added up.
+/// The counters, summed over all threads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) calls: Vec<u64>,

@@ -109,7 +109,7 @@ impl Budget {
         Err(self.abort(reason))
     }
 
-    /// Counts work in a library function, and checks the clock now and then.
+    /// Counts work in a library function, and checks the clock periodically.
     #[inline]
     pub(crate) fn spend(&self, steps: usize) -> mlua::Result<()> {
         let spent = self.steps.get().saturating_add(steps);

@@ -11,7 +11,7 @@ use crate::budget::{Budget, DEPTH_MAX};
 use crate::native::{Args, Module, as_number, type_name};
 use crate::number::general;
 
-/// What scripts can configure. Each script begins with the defaults.
+/// The settings that scripts can change. Each script begins with the defaults.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     encode_depth_max: usize,
@@ -49,7 +49,7 @@ impl Default for Settings {
 enum Setting {
     /// An integer within a range.
     Integer(fn(&mut Settings) -> &mut usize, usize, usize),
-    /// A boolean, or one of the first so many of `off`, `on` and `null`.
+    /// A boolean, or one of the first N of `off`, `on` and `null`.
     Switch(fn(&mut Settings) -> &mut usize, usize),
 }
 

@@ -11,7 +11,7 @@ const CAPTURES_MAX: usize = 32;
 /// Nested repetitions and captures in one match.
 const RECURSION_MAX: usize = 2_000;
 
-/// What a pair of parentheses has matched.
+/// The result of a capture group.
 #[derive(Clone, Debug)]
 pub(crate) enum Capture {
     Open(usize),

@@ -13,7 +13,7 @@ const HEADER_BYTES: u64 = 9;
 /// The first version whose files end with a checksum.
 const CHECKSUM_VERSION: u16 = 5;
 
-/// `redis-cli --rdb -` leaves the delimiter of a diskless transfer behind the dump.
+/// `redis-cli --rdb -` leaves the delimiter of a diskless transfer after the dump.
 const DELIMITER_BYTES: usize = 40;
 
 /// Reads a dump to its end. `source` should be buffered. A string or packed node of more than

@@ -54,7 +54,7 @@ impl<'a> Parser<'a> {
         }))
     }
 
-    /// Reads a count, and then so many items.
+    /// Reads a count, and then that many items.
     pub(crate) fn repeat(&mut self, mut item: impl FnMut(&mut Self) -> Result) -> Result {
         (0..self.input.number()?).try_for_each(|_| item(self))
     }

@@ -11,7 +11,7 @@ use crate::wire::{
     unknown,
 };
 
-/// Encodes the part of a transaction that precedes its commands.
+/// Encodes a transaction's comparisons.
 pub(crate) fn put_compares(buf: &mut BytesMut, compares: &[Compare<'_>]) {
     put_number(buf, compares.len() as u64);
     for compare in compares {

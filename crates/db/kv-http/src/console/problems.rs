@@ -1,4 +1,4 @@
-//! What is wrong with the cluster, in words, and the command that helps.
+//! Describes the cluster's problems, each with a command that remedies it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -77,7 +77,7 @@ pub(super) fn problems(
     problems
 }
 
-/// The command that brings back the node on `host`, judged by how this node is deployed.
+/// The command that restarts the node on `host`, inferred from how this node is deployed.
 fn start_command(host: Option<&str>, is_pod: bool) -> String {
     let host = host.unwrap_or("its machine");
     if is_pod {

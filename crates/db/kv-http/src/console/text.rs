@@ -17,7 +17,7 @@ pub(super) fn key_of(id: &str) -> Result<Vec<u8>, Refusal> {
     key.ok_or_else(|| Refusal::bad_request("a key must be named in hexadecimal"))
 }
 
-/// The longest beginning with at most `bytes_max` bytes that splits no UTF-8 character.
+/// The longest prefix of at most `bytes_max` bytes that splits no UTF-8 character.
 pub(super) fn front(bytes: &[u8], bytes_max: usize) -> &[u8] {
     let is_boundary = |at: &usize| bytes.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
     let end = bytes_max.min(bytes.len());

@@ -33,7 +33,7 @@ pub(crate) struct Repair {
     pub(super) scope: Scope,
     /// The target's marker, which is not a difference.
     pub(super) marker: Bytes,
-    /// Its lock also keeps all values but one out of memory.
+    /// Its lock also ensures that only one value is in memory at a time.
     target: Mutex<Target>,
     has_found_difference: AtomicBool,
 }

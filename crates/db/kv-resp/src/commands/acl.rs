@@ -13,7 +13,7 @@ use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
-/// Bits of a password that `GENPASS` makes at most.
+/// The most bits of a password from `GENPASS`.
 const BITS_MAX: i64 = 4_096;
 
 /// Bytes of a category's name that an error quotes.

@@ -1,4 +1,4 @@
-//! `CLIENT`: who is connected, what they are called, and ending them.
+//! `CLIENT`: listing, naming and closing connections.
 
 use core::fmt::Write as _;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
-/// Names stand in `CLIENT LIST`, where a space or a line end would be misread.
+/// Names appear in `CLIENT LIST`, where a space or a line break would be misread.
 pub(super) fn check_label(label: &[u8], what: &str) -> Result<(), CommandError> {
     if label.len() > LABEL_BYTES_MAX {
         return Err(CommandError::new(format!(
@@ -160,7 +160,7 @@ fn describe_other(entry: &Entry) -> String {
     )
 }
 
-/// Which clients are meant.
+/// A filter on clients.
 #[derive(Default)]
 struct Filter {
     ids: Option<Vec<u64>>,
@@ -197,7 +197,7 @@ impl Filter {
                 .is_none_or(|age| client.since.elapsed().as_secs() >= age)
     }
 
-    /// Whether a list has a client of another frontend.
+    /// Whether the filter matches a client of another frontend.
     fn takes_other(&self, id: u64) -> bool {
         !self.matches_none
             && self.is_subscribed != Some(true)
@@ -332,7 +332,7 @@ fn kill(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(if own { Flow::Close } else { Flow::Continue })
 }
 
-/// Sets a flag of the connection that nothing depends on here.
+/// Sets a connection flag that has no effect here.
 fn set_flag(flag: &AtomicBool, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let on = is(&request[2], "ON");
     if !on && !is(&request[2], "OFF") {

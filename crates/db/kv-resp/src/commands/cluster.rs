@@ -1,8 +1,7 @@
-//! `CLUSTER`: this node looks like a cluster of one, which has every slot, or clients hear which
-//! node leads which.
+//! `CLUSTER`: presents this node as a single-node cluster with every slot, or reports which node
+//! leads which slots.
 //!
-//! Whatever is sent to any node is executed, wherever its keys are: who knows of clusters only
-//! saves a way.
+//! Any node executes any command, wherever its keys are. A cluster-aware client only saves a hop.
 
 use kv_core::{SLOT_COUNT, hash_slot};
 use kv_node::node::HOME_GROUP;
@@ -27,8 +26,7 @@ pub(super) fn name_of(session: &Session<'_>, node: NodeId) -> String {
     format!("{cluster:024x}{:016x}", node.get())
 }
 
-/// What clients see of the cluster: unless they are to hear of the leaders, one node, the one that
-/// is asked, which has everything.
+/// The topology shown to clients. Unless leaders are shown, it is this node alone, with all slots.
 fn seen(session: &Session<'_>) -> Topology {
     let handle = &session.frontend.handle;
     let own = handle.monitor().node_id();

@@ -40,7 +40,7 @@ fn write_entry(spec: &Spec, out: &mut Encoder<'_>) {
     }
 }
 
-/// Where the keys are, in Redis 7's own words.
+/// Writes the key positions as a Redis 7 key specification.
 fn write_key_spec(spec: &Spec, out: &mut Encoder<'_>) {
     let Keys { first, last, step } = spec.keys;
     if spec.keys == Keys::NONE {
@@ -85,7 +85,7 @@ fn all(session: &Session<'_>, out: &mut Encoder<'_>) {
     }
 }
 
-/// The command of a name, or of a container and a subcommand with a bar between.
+/// Finds a command by its name, or a subcommand by `container|subcommand`.
 fn find(commands: &CommandTable, name: &[u8]) -> Option<&'static Spec> {
     if let Some(command) = commands.find(name) {
         return Some(command.spec);

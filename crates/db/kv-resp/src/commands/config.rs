@@ -17,8 +17,8 @@ use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
-/// What never changes here, as Redis would put it. Writes are on the disks of a majority before
-/// they are acknowledged: Redis calls that an append-only file with a sync for every write.
+/// Fixed parameters, in Redis's terms. Writes are durable on a majority before they are
+/// acknowledged: Redis calls that an append-only file with a sync for every write.
 const FIXED: &[(&str, &str)] = &[
     ("appendfsync", "always"),
     ("appendonly", "yes"),

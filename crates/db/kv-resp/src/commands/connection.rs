@@ -1,4 +1,4 @@
-//! The connection: hello, authentication, echoes, leaving.
+//! Connection commands: handshake, authentication, echo and quit.
 
 use core::sync::atomic::Ordering;
 
@@ -73,7 +73,7 @@ fn select(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
     Ok(Flow::Continue)
 }
 
-/// What `HELLO` is asked for.
+/// The arguments of `HELLO`.
 pub(crate) struct HelloWords<'a> {
     protocol: Protocol,
     name: Option<&'a [u8]>,
@@ -120,7 +120,7 @@ pub(crate) fn hello_words(
     Ok(hello)
 }
 
-/// Answers `HELLO`, once it is known who asks.
+/// Answers `HELLO`, after authentication.
 pub(crate) fn hello(session: &mut Session<'_>, words: &HelloWords<'_>, out: &mut Encoder<'_>) {
     let protocol = words.protocol;
     if let Some(name) = words.name {

@@ -13,11 +13,11 @@ use crate::error::CommandError;
 use crate::process::{CpuTime, Memory};
 use crate::session::{Flow, Frontend, Handlers, Session};
 
-/// Versions that are told to clients.
+/// The versions reported to clients.
 pub(crate) mod version {
     /// The version of Redis whose commands these are.
     pub(crate) const REDIS: &str = "7.2.0";
-    /// This software's own.
+    /// Kontiki's own version.
     pub(crate) const KONTIKI: &str = env!("CARGO_PKG_VERSION");
 }
 
@@ -201,7 +201,7 @@ fn memory(status: &NodeStatus, text: &mut Text) {
     text.line("maxmemory_policy", "noeviction");
 }
 
-/// A size as Redis writes it for people.
+/// A human-readable size, in Redis's format.
 fn human(bytes: u64) -> String {
     let bytes = bytes as f64;
     match bytes {
@@ -246,7 +246,7 @@ fn stats(frontend: &Frontend, status: &NodeStatus, text: &mut Text) {
     text.line("total_error_replies", totals.errors);
 }
 
-/// What Redis has no word for.
+/// The section with fields that Redis does not have.
 fn kontiki(status: &NodeStatus, text: &mut Text) {
     text.section("Kontiki");
     text.line("node_id", status.node_id.get());

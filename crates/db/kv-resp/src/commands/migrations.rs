@@ -13,7 +13,7 @@ use crate::connection::slots::task;
 use crate::error::CommandError;
 use crate::session::{Flow, Session};
 
-/// What a field holds.
+/// The value of a field.
 enum Value {
     Text(String),
     Number(u64),
@@ -21,12 +21,12 @@ enum Value {
 
 type Fields = Vec<(&'static str, Value)>;
 
-/// Slots that go from one group to another.
+/// Slots that migrate from one group to another.
 struct Way {
     from: GroupId,
     to: GroupId,
     slots: SlotSet,
-    /// How far the first group is with all that it gives away.
+    /// The source group's progress over all its outgoing migrations.
     departure: Departure,
 }
 
@@ -47,7 +47,7 @@ fn ways(session: &Session<'_>, configuration: &Configuration) -> Vec<Way> {
 }
 
 impl Way {
-    /// Who leads the groups, and what this node has to do with it.
+    /// The leaders of the source and the target, and the operation from this node's side.
     fn ends(&self, session: &Session<'_>) -> (String, String, &'static str) {
         let handle = &session.frontend.handle;
         let leader = |group| handle.monitor().leader_of(group);

@@ -1,4 +1,4 @@
-//! The server itself: time, waiting, and what operators' tools ask.
+//! Server commands: time, `WAIT`, and those that operators' tools send.
 
 use core::sync::atomic::Ordering;
 use core::time::Duration;
@@ -13,7 +13,7 @@ use crate::session::{Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
-/// The cluster's time of day, so that dates that are made from it mean the same to every node.
+/// The cluster's wall-clock time, so that dates derived from it mean the same on every node.
 fn time(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let since = session.frontend.handle.database().time_of_day();
     out.array(2);
@@ -22,8 +22,8 @@ fn time(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>
     Ok(Flow::Continue)
 }
 
-/// Other nodes that certainly have every acknowledged write: a majority less this one. There is
-/// nothing to wait for, because a write isn't acknowledged before.
+/// Replies with the number of other nodes that certainly have every acknowledged write: a majority
+/// less one. It never waits, because a write is acknowledged only after that replication.
 fn wait(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     integer(&request[1])?;
     let timeout = integer(&request[2])
@@ -37,7 +37,7 @@ fn wait(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(Flow::Continue)
 }
 
-/// Reads of this connection may be a little old from now on, and are answered by this node alone.
+/// Enables bounded-staleness reads on this connection, which this node answers locally.
 fn readonly(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     session.client.read_only.store(true, Ordering::Relaxed);
     out.ok();

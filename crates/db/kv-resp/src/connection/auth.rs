@@ -23,7 +23,7 @@ pub(super) struct Auth {
     caller: Caller,
     /// The user is unrestricted, so no command needs a check.
     is_unrestricted: bool,
-    /// This node knows the users well enough to run what has arrived.
+    /// This node's user list is recent enough for the input that has arrived.
     is_proven: bool,
     /// The node cannot confirm the users: it may be partitioned, and the permissions revoked.
     is_unconfirmed: bool,
@@ -60,12 +60,12 @@ impl Auth {
         self.caller.clone()
     }
 
-    /// Something new has arrived.
+    /// New input has arrived, so the user list must be confirmed again.
     pub(super) const fn arrived(&mut self) {
         self.is_proven = false;
     }
 
-    /// Why a node that can't find out doesn't serve the client.
+    /// The error of a node that cannot confirm its user list.
     fn unconfirmed_error(frontend: &Frontend) -> CommandError {
         let reason = if frontend.handle.admission().permissions().are_unheard_of() {
             "CLUSTERDOWN this node has not been up to date since it started, so it can't know its users: try another one"
@@ -161,7 +161,7 @@ pub(crate) fn allows(
     checked.map_err(|nth| Denied::Key(positions.start + nth))
 }
 
-/// In Redis's words, which don't tell the key.
+/// Describes a denial in Redis's wording, which does not reveal the key.
 pub(crate) fn explain(
     known: &Known,
     command: Command,
@@ -245,7 +245,7 @@ impl Connection {
         Some(Next::Prove)
     }
 
-    /// Makes sure that this node knows the users as they are.
+    /// Tries to confirm that this node's user list is current.
     pub(super) async fn confirm_users(&mut self) {
         self.auth.is_unconfirmed = !self.frontend.handle.admission().users_are_fresh().await;
         self.auth.is_proven = true;
@@ -265,7 +265,7 @@ impl Connection {
         *self.client.caller.lock() = self.auth.caller.clone();
     }
 
-    /// Forgets who the client is.
+    /// Resets the connection's authentication.
     pub(super) fn forget_caller(&mut self) {
         let place = self.auth.caller.place();
         let anonymous = self
@@ -303,7 +303,7 @@ impl Connection {
         }
     }
 
-    /// Passwords are compared with what the node knows, so that must be current.
+    /// Passwords are checked against this node's user list, so that must be current.
     fn check_confirmed(&self) -> Result<(), CommandError> {
         if self.auth.is_unconfirmed {
             return Err(Auth::unconfirmed_error(&self.frontend));
@@ -439,7 +439,7 @@ impl Connection {
     }
 }
 
-/// In Redis's words, where it has some.
+/// Converts the error, in Redis's wording where it has one.
 fn of_user(error: &UserError) -> CommandError {
     match error {
         UserError::Execute(error) => CommandError::of_execute(*error),

@@ -48,11 +48,11 @@ struct Wait {
 }
 
 /// The result of one attempt: the command's reply, `None` if it found nothing, or a failure that
-/// may pass.
+/// may be transient.
 type Attempt = Result<Option<Reply>, CommandError>;
 
 impl Connection {
-    /// Runs the blocking command that the input begins with. False if the client has gone.
+    /// Runs the blocking command that the input begins with. False if the client has disconnected.
     pub(super) async fn block(
         &mut self,
         command: Command,
@@ -106,7 +106,7 @@ impl Connection {
         Ok(true)
     }
 
-    /// `None` if the client has gone.
+    /// `None` if the client has disconnected.
     async fn wait(
         &mut self,
         wait: &mut Wait,
@@ -255,7 +255,7 @@ impl Wait {
     }
 }
 
-/// Turns a reply that only says "try again" into a failure.
+/// Turns a retryable error reply into a failure.
 fn settled(reply: Reply) -> Result<Reply, CommandError> {
     use ReplyError::{Elsewhere, Held, NotReached, TooManyAnswers};
     match reply {

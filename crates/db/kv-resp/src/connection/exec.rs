@@ -1,4 +1,5 @@
-//! `EXEC`: runs a transaction's commands at one instant, and compares what `WATCH` noted with it.
+//! `EXEC`: runs a transaction's commands atomically, and validates the versions that `WATCH`
+//! recorded.
 //!
 //! The commands become one `Transaction`. If it writes, that is one command of the log, and its
 //! reads run there; of the listings only `DBSIZE` can. If it only reads, it runs on one snapshot.
@@ -49,7 +50,7 @@ struct Plan {
 enum Part {
     /// The next command.
     Write(Command, Shape),
-    /// The next so many commands.
+    /// The given number of next commands.
     Read(Command, Read, usize),
     /// The next command.
     Listing(Command, Listing),

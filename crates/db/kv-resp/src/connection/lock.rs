@@ -12,10 +12,10 @@ use resp::Encoder;
 use super::Connection;
 use crate::error::{CommandError, FromNode as _};
 
-/// Arguments with the longest form of the command.
+/// The number of arguments in the command's longest form.
 const ARGUMENTS_MAX: usize = 5;
 
-/// What is asked for.
+/// The parsed request.
 struct Wanted {
     name: Vec<u8>,
     owner: Vec<u8>,
@@ -24,8 +24,8 @@ struct Wanted {
 }
 
 impl Connection {
-    /// Runs the `KONTIKI.LOCK` that the input begins with. False if the client has gone meanwhile:
-    /// its place in the queue ends soon.
+    /// Runs the `KONTIKI.LOCK` that the input begins with. False if the client has disconnected
+    /// meanwhile: its place in the queue expires soon.
     pub(super) async fn take_lock(&mut self) -> io::Result<bool> {
         let wanted = match self.wanted_lock() {
             Ok(wanted) => wanted,
@@ -87,7 +87,7 @@ impl Connection {
     }
 }
 
-/// Whether a caller may still take a lock, with the users as they are now.
+/// Checks that a caller may still acquire a lock under the current permissions.
 fn check_permission(
     permissions: &Permissions,
     mut caller: Caller,

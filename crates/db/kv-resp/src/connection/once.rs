@@ -14,14 +14,14 @@ use crate::error::CommandError;
 use crate::limits;
 use crate::session::Frontend;
 
-/// On which terms a command runs.
+/// A command's optional idempotency token and fence.
 #[derive(Clone, Copy, Debug, Default)]
 struct Terms<'a> {
     token: Option<&'a [u8]>,
     fence: Option<Fence<'a>>,
 }
 
-/// The same of a transaction that is still open.
+/// The idempotency token and fence of an open transaction.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeptTerms {
     token: Option<Vec<u8>>,
@@ -29,7 +29,7 @@ pub(super) struct KeptTerms {
 }
 
 impl<'a> Terms<'a> {
-    /// Takes the terms off a request; the command behind them.
+    /// Strips the prefixes from a request, and returns them with the command that follows.
     fn take(
         frontend: &Frontend,
         auth: &Auth,
@@ -65,8 +65,8 @@ impl<'a> Terms<'a> {
         }
     }
 
-    /// Adds the only command of `request` to a batch. The name is outside: a repeated request gets
-    /// its answer whatever became of the lock.
+    /// Adds the only command of `request` to a batch. The idempotency token is the outer wrapper,
+    /// so a retry gets the saved reply even if the lock is lost.
     fn push(self, request: &Batch, batch: &mut Batch) {
         let mut fenced = Batch::new();
         match self.fence {
@@ -112,7 +112,7 @@ impl KeptTerms {
     }
 }
 
-/// How a token names a request.
+/// The idempotency key for a token.
 fn name(token: &[u8]) -> RequestName<'_> {
     RequestName {
         bytes: token,

@@ -75,14 +75,14 @@ impl Connection {
         Some(Next::Barrier)
     }
 
-    /// How old the answers to this client's reads may be, if at all.
+    /// The staleness that this client's reads accept, if any.
     pub(super) fn tolerance(&self) -> Option<Duration> {
         let read_only = self.client.read_only.load(Ordering::Relaxed);
         read_only.then_some(self.frontend.max_staleness)
     }
 
-    /// Answers reads at once whose answer is settled, if this node was just elected or holds a
-    /// read lease; the next one has to wait.
+    /// Under an inherited lease or a read lease, answers the leading reads that are safe to serve
+    /// locally. The first other read needs a read barrier.
     fn read_inherited(&mut self, frontend: &Frontend) -> Option<Next> {
         let Some(guard) = frontend.handle.database().try_inherited() else {
             return Some(Next::Barrier);
@@ -138,7 +138,7 @@ impl Connection {
         self.add_read(command, first)
     }
 
-    /// Forgets answers that don't count: what was asked will be read again.
+    /// Discards unconfirmed replies, so that their requests run again.
     fn rewind(&mut self, done: usize, written: usize) {
         self.done = done;
         self.output.truncate(written);
@@ -160,8 +160,7 @@ impl Connection {
         }
     }
 
-    /// Answers the reads that the input begins with and that `may` run, from a view or all with an
-    /// error.
+    /// Answers the leading reads that `may` accepts, from a view or all with its error.
     fn run_reads(
         &mut self,
         view: &Result<&ReadView<'_>, CommandError>,

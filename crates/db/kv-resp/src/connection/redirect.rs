@@ -14,7 +14,7 @@ use crate::clients::Client;
 use crate::error::CommandError;
 use crate::session::Frontend;
 
-/// As [`admit`], unless the client should go to another node.
+/// As [`admit`], unless the client must be redirected.
 #[inline]
 pub(super) fn admit_here(
     frontend: &Frontend,
@@ -30,8 +30,8 @@ pub(super) fn admit_here(
     moved.map_or(Ok(command), Err)
 }
 
-/// The redirection for a command, if another node leads its first key. That node fetches the
-/// others.
+/// The redirection for a command, if another node leads its first key's slot. That node fetches the
+/// other keys.
 fn elsewhere(
     frontend: &Frontend,
     client: &Client,

@@ -63,7 +63,7 @@ impl Connection {
     }
 }
 
-/// The name of the change that made a configuration.
+/// The task id of the change that created a configuration.
 pub(crate) fn task(number: u64) -> String {
     format!("{number:040x}")
 }

@@ -1,4 +1,4 @@
-//! Bytes to and from the client.
+//! A connection's socket reads and writes.
 
 use core::future::{Future as _, poll_fn};
 use core::pin::{Pin, pin};
@@ -69,12 +69,12 @@ impl Connection {
         refused.map_err(io::Error::other)
     }
 
-    /// Notes how much of the client's is here.
+    /// Charges the buffered bytes to the client's quota.
     fn hold(&mut self, bytes: usize) -> Result<(), TooMuch> {
         self.held.as_mut().map_or(Ok(()), |held| held.set(bytes))
     }
 
-    /// What was encrypted may wait for the socket still.
+    /// Flushes the data that the TLS layer still buffers.
     async fn flush_encrypted(&mut self) -> io::Result<()> {
         let Self { stream, client, .. } = &mut *self;
         poll_fn(|context| {

@@ -64,7 +64,7 @@ impl Connection {
         self.output.extend_from_slice(b"+QUEUED\r\n");
     }
 
-    /// Notes that a command could not be queued.
+    /// Marks the transaction as failed, because a command could not be queued.
     pub(super) fn spoil_transaction(&mut self) {
         if let Some(queue) = &mut self.transaction {
             queue.refused = true;
@@ -126,7 +126,7 @@ impl Connection {
         None
     }
 
-    /// Runs what was queued.
+    /// Runs the queued commands.
     pub(super) async fn execute_transaction(&mut self) {
         let queue = self.transaction.take().unwrap_or_default();
         let watched = core::mem::take(&mut self.watched);

@@ -17,7 +17,7 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    /// What must hold for the transaction to run.
+    /// The comparisons that must hold for the transaction to run.
     pub(super) fn compares(&self) -> Vec<Compare<'_>> {
         let keys = self.keys.iter();
         keys.map(|(key, version)| Compare::version(key, *version))
@@ -34,7 +34,7 @@ impl Watched {
         Ok(true)
     }
 
-    /// Watches one more key. The version of one that is watched already stays.
+    /// Watches one more key. A key that is already watched keeps its version.
     fn add(
         &mut self,
         key: &[u8],
@@ -97,7 +97,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The same where the keys are in several groups.
+    /// Reads the watched keys' versions in a sharded cluster.
     async fn ask_for_versions(&mut self) -> Result<(), CommandError> {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The executor's queue, and what goes in and comes out.
+//! The executor's queue, its jobs and their results.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Where code is kept: system records for the cluster, and a bounded cache on each node.
+//! Storage of scripts and libraries: system records for the cluster, and a bounded cache on each
+//! node.
 //!
 //! ```text
 //! scripts/body/<sha1>       a script of SCRIPT LOAD
@@ -142,7 +143,7 @@ impl Node {
         self.change(SystemChange { expected, writes }).map(drop)
     }
 
-    /// Removes all records under a prefix, and writes the marker that tells other nodes.
+    /// Removes all records under a prefix, and writes the marker that notifies other nodes.
     pub(super) fn flush(&self, prefix: &[u8], marker: &[u8]) -> Result<(), CommandError> {
         let system = self.system();
         let mut writes: Vec<_> = system.list(prefix).map(|it| (&it.0[..], None)).collect();

@@ -39,7 +39,7 @@ const KEY_BYTES_MAX: usize = 1 << 20;
 /// The time for which keys are reserved, besides twice the time that their jobs took.
 const RESERVATION_MARGIN: Duration = Duration::from_secs(1);
 
-/// The time after its first conflict at which a job is given up.
+/// A job is abandoned this long after its first conflict.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 
 const CONTENDED: CommandError = CommandError::fixed(
