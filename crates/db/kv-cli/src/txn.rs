@@ -85,7 +85,7 @@ fn text_of(bytes: &[u8]) -> Result<String> {
     }
 }
 
-/// Reads standard input to its end, after a prompt if it is a terminal.
+/// Reads the script from standard input: a pipe to its end, a terminal with a prompt per section.
 fn read_input() -> Result<Vec<u8>> {
     let mut text = Vec::new();
     let mut input = io::stdin().lock();

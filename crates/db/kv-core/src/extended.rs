@@ -29,7 +29,7 @@ enum Class {
     NotFinite,
 }
 
-/// The value `±mantissa * 2^exponent`. The mantissa's top bit is set unless the number is subnormal
+/// A sign and `mantissa * 2^exponent`. The mantissa's top bit is set unless the number is subnormal
 /// or zero.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Parts {

@@ -99,7 +99,7 @@ impl StateMachine {
         }
     }
 
-    /// Appends the binary form: version u8, count, calendar offset i64, whether there are key
+    /// Appends the binary form: version u8, count, calendar minus count i64, whether there are key
     /// versions u8, key versions.
     ///
     /// From version 2 on the system records follow, and from 3 on the locks. Version 4 adds the

@@ -35,7 +35,7 @@ pub struct ClusterTime {
 pub struct Stamp {
     /// The count when the leader made the entry.
     pub now_ms: u64,
-    /// The calendar's new offset from the count, if it changes.
+    /// The new offset of the calendar (calendar minus count), if it changes.
     pub calendar_ahead_ms: Option<i64>,
 }
 
@@ -55,7 +55,7 @@ impl ClusterTime {
         self.now_ms
     }
 
-    /// The calendar's offset from the count.
+    /// The calendar minus the count.
     #[must_use]
     pub const fn calendar_ahead_ms(self) -> i64 {
         self.calendar_ahead_ms

@@ -65,7 +65,7 @@ impl Differences {
 
 #[derive(Clone, Debug)]
 struct Peer {
-    /// The offsets of its wall clock from this node's monotonic clock.
+    /// Its wall clock minus this node's monotonic clock.
     dates: Differences,
     heard: Instant,
 }
@@ -74,7 +74,7 @@ struct Peer {
 #[derive(Clone, Debug)]
 pub struct Timekeeper {
     node: NodeId,
-    /// The count's offset from this node's monotonic clock.
+    /// The count minus this node's monotonic clock.
     ahead_ms: i64,
     /// Whether that offset comes from a leader; otherwise uncounted time has passed.
     in_step: bool,

@@ -90,7 +90,7 @@ fn origin(handle: &Handle) -> Bytes {
     stores.into_iter().flat_map(u64::to_le_bytes).collect()
 }
 
-/// Membership changes, so one common directory is enough.
+/// One common directory is enough, because members join and leave.
 fn check_origin(theirs: &[u8], handle: &Handle) -> Result<(), Status> {
     let own = handle.monitor().data_directory_ids();
     let (stores, _) = theirs.as_chunks();

@@ -74,7 +74,7 @@ enum What {
 pub(super) struct Connection {
     handle: Handle,
     caller: Caller,
-    /// The client's source, by which failed logins are counted.
+    /// The client's IP address, by which failed logins are counted.
     source: String,
     reader: ReadHalf,
     /// The client's use of its memory quota, if there is one.
@@ -274,8 +274,8 @@ impl Connection {
         self.wait(What::Get(key));
     }
 
-    /// Adds a read to the batch. Returns false if its reply may be too large, or reads are kept out
-    /// of the log.
+    /// Adds a read to the batch. Returns false if its reply may be too large, or the log is in text
+    /// format.
     fn push_read(&mut self, key: &[u8]) -> bool {
         let Ok(held) = access::held_bytes(&self.handle, key) else {
             return false;

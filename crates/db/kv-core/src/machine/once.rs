@@ -42,8 +42,8 @@ impl<T: Table> Execution<'_, T> {
         Ok(reply)
     }
 
-    /// Drops the session's previous saved reply. Returns false if the limit of saved replies is
-    /// reached.
+    /// Drops the session's previous reply if it is in another slot. Returns false if the limit of
+    /// saved replies is reached.
     pub(super) fn make_room(&mut self, slot: u16, name: RequestName<'_>) -> Result<bool, T::Error> {
         let (count, bytes) = self.table.answers();
         if count >= ANSWERS_MAX || bytes >= ANSWERS_BYTES_MAX {

@@ -50,7 +50,7 @@ struct Plan {
 enum Part {
     /// The next command.
     Write(Command, Shape),
-    /// The given number of next commands.
+    /// The next N commands.
     Read(Command, Read, usize),
     /// The next command.
     Listing(Command, Listing),
