@@ -2,7 +2,7 @@
 
 use crate::commands::{Access, Categories};
 
-/// Commands, each known by its place.
+/// A table of commands, each identified by its index.
 #[derive(Debug, Default)]
 pub struct Catalogue {
     commands: Vec<Entry>,
@@ -12,12 +12,13 @@ pub struct Catalogue {
 struct Entry {
     name: &'static str,
     categories: Categories,
-    /// To its first key, and to the others.
+    /// The access to the first key, and to the other keys.
     access: [Access; 2],
 }
 
 impl Catalogue {
-    /// These commands, in small letters. Subcommands have their container before the bar: `client|id`.
+    /// Builds a catalogue from lowercase names. A subcommand is prefixed with its container:
+    /// `client|id`.
     #[must_use]
     pub fn new(commands: impl IntoIterator<Item = (&'static str, Categories)>) -> Self {
         let commands = commands.into_iter();
@@ -88,7 +89,7 @@ impl Catalogue {
         }
     }
 
-    /// Whether a command is a name for several.
+    /// Whether a command is a container of subcommands.
     #[must_use]
     pub fn is_container(&self, name: &[u8]) -> bool {
         let name = name.to_ascii_lowercase();
@@ -99,7 +100,7 @@ impl Catalogue {
         self.commands.iter().any(is_in)
     }
 
-    /// The places of commands that are in one of these categories.
+    /// The indexes of the commands in any of these categories.
     pub fn of_category(&self, categories: Categories) -> impl Iterator<Item = usize> {
         let commands = self.commands.iter().enumerate();
         commands

@@ -66,7 +66,7 @@ const NAMES: [&str; 21] = [
 ];
 
 impl Categories {
-    /// The category of a name, in any case.
+    /// The category with this name, ignoring case.
     #[must_use]
     pub fn of_name(name: &[u8]) -> Option<Self> {
         let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
@@ -101,19 +101,19 @@ impl Categories {
         known.fold(Self::default(), Self::or)
     }
 
-    /// Whether they have one in common.
+    /// Whether the two sets intersect.
     #[must_use]
     pub const fn meet(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
-    /// The names of these.
+    /// The names of the categories in this set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         let is_in = move |at: &usize| self.0 & 1 << at != 0;
         (0..NAMES.len()).filter(is_in).map(|at| NAMES[at])
     }
 
-    /// The names of all.
+    /// The names of all categories.
     #[must_use]
     pub const fn all_names() -> &'static [&'static str] {
         &NAMES
@@ -144,13 +144,13 @@ pub struct Access {
 }
 
 impl Access {
-    /// Only tells whether and how it exists.
+    /// Reveals only the key's existence or metadata.
     pub const NONE: Self = Self::new(false, false);
     /// Only reads.
     pub const READ: Self = Self::new(true, false);
     /// Only writes.
     pub const WRITE: Self = Self::new(false, true);
-    /// Both.
+    /// Reads and writes.
     pub const BOTH: Self = Self::new(true, true);
 
     const fn new(reads: bool, writes: bool) -> Self {
@@ -177,18 +177,18 @@ impl Access {
     }
 }
 
-/// Commands that don't tell what a key holds.
+/// Write commands that do not reveal a key's value.
 const WRITES_ONLY: &str = "append del expire expireat mset msetnx persist pexpire pexpireat psetex set \
     setex setnx setrange unlink geoadd hdel hmset hset hsetnx linsert lpush lpushx lrem lset ltrim \
     pfadd restore rpush rpushx sadd srem xack xadd xautoclaim xclaim xdel xgroup|create \
     xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|setid xsetid xtrim zadd zrem \
     zremrangebylex zremrangebyrank zremrangebyscore";
 
-/// Commands that tell less than what a key holds.
+/// Commands that reveal only a key's existence or metadata.
 const LOOKS_ONLY: &str = "exists memory|usage object|encoding object|freq object|idletime object|refcount \
     strlen touch type watch hexists hlen hstrlen llen scard sismember xlen zcard";
 
-/// Commands whose first key needs another access than the others.
+/// Commands that need different access to their first key than to the others.
 #[rustfmt::skip]
 const TRANSFERS: &[([Access; 2], &str)] = &[
     ([Access::BOTH, Access::WRITE], "blmove brpoplpush lmove rename renamenx rpoplpush smove"),

@@ -15,7 +15,7 @@ pub enum NameError {
     /// The name has leading or trailing whitespace.
     #[error("a name begins and ends with something other than space")]
     Space,
-    /// A character that moves the cursor or turns the text around it.
+    /// The name contains a control character or a bidirectional formatting character.
     #[error("a name has no control characters")]
     Control,
 }

@@ -15,26 +15,26 @@ use thiserror::Error;
 /// The SHA-256 of a password.
 pub type Digest = [u8; 32];
 
-/// The bytes of a salt.
+/// The salt length in bytes.
 pub const SALT_BYTES: usize = 16;
 
 const NAME: &str = "argon2id-sha256";
 const HASH_BYTES: usize = 32;
 
-/// What new hashes cost: 19 MiB, twice over, which is what OWASP recommends at least.
+/// The cost of new hashes: 19 MiB and two passes, the minimum that OWASP recommends.
 const MEMORY_KIB: u32 = 19_456;
 const PASSES: u32 = 2;
 
-/// What a hash that came from elsewhere may cost.
+/// The maximum cost of an imported hash.
 const MEMORY_KIB_MAX: u32 = 64 << 10;
 const PASSES_MAX: u32 = 16;
 
-/// A text that is no hash of a password.
+/// The text is not a valid password hash.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("invalid password hash, or its cost parameters are too high")]
 pub struct HashError;
 
-/// Memory for hashing, to be used again.
+/// Reusable working memory for hashing.
 #[derive(Debug, Default)]
 pub struct Memory(Vec<Block>);
 
@@ -49,7 +49,7 @@ struct Parsed {
 ///
 /// # Panics
 ///
-/// Never: what it needs is checked by its types.
+/// Never: the types guarantee valid parameters.
 #[must_use]
 pub fn hash(digest: &Digest, salt: &[u8; SALT_BYTES], memory: &mut Memory) -> String {
     let params = Params::new(MEMORY_KIB, PASSES, 1, Some(HASH_BYTES)).expect("they are valid");
@@ -58,7 +58,7 @@ pub fn hash(digest: &Digest, salt: &[u8; SALT_BYTES], memory: &mut Memory) -> St
     format!("${NAME}$v=19$m={MEMORY_KIB},t={PASSES},p=1${salt}${hash}")
 }
 
-/// Whether a password is the one that was hashed. Takes as long as [`hash`].
+/// Verifies a password against a hash. Takes as long as [`hash`].
 ///
 /// # Errors
 ///
@@ -71,11 +71,11 @@ pub fn fits(digest: &Digest, text: &str, memory: &mut Memory) -> Result<bool, Ha
     Ok(hash.len() == found.len() && differences == 0)
 }
 
-/// Checks that a text is a hash.
+/// Validates the text of a hash.
 ///
 /// # Errors
 ///
-/// When it isn't, or computing it would take too much.
+/// If it is malformed, or its cost parameters are too high.
 pub fn check(text: &str) -> Result<(), HashError> {
     parse(text).map(drop)
 }

@@ -15,18 +15,18 @@ pub type Stamp = [u8; 16];
 /// An account, as it is stored.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Account {
-    /// The name as it was given.
+    /// The name as it was entered.
     pub name: String,
     /// The roles that the service has assigned.
     pub roles: Vec<String>,
     /// See [`crate::password`].
     pub password: String,
-    /// Of the password.
+    /// The stamp of the current password.
     pub stamp: Stamp,
 }
 
 impl Account {
-    /// The stored form.
+    /// Encodes the account for storage.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let writer = Writer::new(VERSION)
@@ -39,7 +39,7 @@ impl Account {
             .finish()
     }
 
-    /// Reads the stored form.
+    /// Decodes a stored account.
     #[must_use]
     pub fn decode(record: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(record, VERSION)?;
@@ -66,14 +66,14 @@ pub struct Known {
 }
 
 impl Known {
-    /// The stored form.
+    /// Encodes the digest for storage.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let writer = Writer::new(VERSION);
         writer.field(&self.digest).field(&self.stamp).finish()
     }
 
-    /// Reads the stored form.
+    /// Decodes a stored digest.
     #[must_use]
     pub fn decode(record: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(record, VERSION)?;
@@ -91,7 +91,7 @@ pub enum Use {
     Refresh,
 }
 
-/// A token as it is shown: `a.SESSION.SECRET.NAME`, the last three in base64.
+/// A token. Its text form is `a.SESSION.SECRET.NAME`, the last three parts in base64.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Token {
     /// Its purpose.
@@ -104,7 +104,7 @@ pub struct Token {
     pub owner: String,
 }
 
-/// The longest token that is looked at.
+/// The maximum length of a token.
 const TOKEN_BYTES_MAX: usize = 4 << 10;
 
 impl Token {
@@ -131,7 +131,7 @@ impl Token {
         })
     }
 
-    /// The text for its owner.
+    /// The text form, including the secret.
     #[must_use]
     pub fn reveal(&self) -> String {
         let letter = match self.use_ {
@@ -146,14 +146,14 @@ impl Token {
         text
     }
 
-    /// The session's name in keys.
+    /// The session id as it appears in keys.
     #[must_use]
     pub fn session_name(&self) -> String {
         hex::encode(self.session)
     }
 }
 
-/// Without the secret.
+/// Omits the secret.
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Token")

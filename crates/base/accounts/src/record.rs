@@ -26,7 +26,7 @@ impl Writer {
 pub(crate) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// `None` if it is of another version.
+    /// `None` if the record has a different version.
     pub(crate) fn new(record: &'a [u8], version: u8) -> Option<Self> {
         let (first, rest) = record.split_first()?;
         (*first == version).then_some(Self(rest))

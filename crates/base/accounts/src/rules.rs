@@ -15,16 +15,16 @@ use crate::catalogue::Catalogue;
 use crate::commands::{Access, Categories};
 use crate::password;
 
-/// Passwords of one user: each may have to be tried.
+/// The maximum number of passwords per user. A login may have to verify each.
 pub const PASSWORDS_MAX: usize = 16;
 
-/// The longest password that a user can get: a header of HTTP holds it.
+/// The maximum length of a password, which must fit in an HTTP header.
 pub const PASSWORD_BYTES_MAX: usize = 4_096;
 
-/// Bytes of the rules that describe a user.
+/// The maximum size of a user's rules.
 pub const RULES_BYTES_MAX: usize = 64 << 10;
 
-/// Why a rule has no effect. The texts are Redis's.
+/// Why a rule was rejected. The messages match Redis's.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum RuleError {
     /// It names an unknown command or category.
@@ -53,13 +53,13 @@ pub enum RuleError {
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
     )]
     Hash,
-    /// `+client|id|x`.
+    /// A first-argument rule on a subcommand, such as `+client|id|x`.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgument,
-    /// Too long a password.
+    /// The password is too long.
     #[error("a password has at most {PASSWORD_BYTES_MAX} bytes")]
     Password,
-    /// More than a user can have.
+    /// A per-user limit is exceeded.
     #[error("a user has at most {PASSWORDS_MAX} passwords and 64 KiB of rules")]
     TooMany,
 }
@@ -67,20 +67,20 @@ pub enum RuleError {
 /// Why a command was denied.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Denied {
-    /// The command itself.
+    /// The command itself is not allowed.
     Command,
-    /// It concerns the key at this argument position.
+    /// The key at this argument position is not allowed.
     Key(usize),
 }
 
 /// A command to authorize.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
-    /// By its place in the [`Catalogue`].
+    /// The command's index in the [`Catalogue`].
     pub command: usize,
     /// Its first argument, if any.
     pub first_argument: Option<&'a [u8]>,
-    /// Place among the arguments, name, and what the command does with it.
+    /// Each key's argument position, name and required access.
     pub keys: &'a [(usize, &'a [u8], Access)],
 }
 
@@ -89,13 +89,13 @@ pub struct Asked<'a> {
 pub struct User {
     /// Whether it may sign in.
     pub is_on: bool,
-    /// Whether any password will do.
+    /// Whether any password is accepted.
     pub needs_no_password: bool,
-    /// Only kept: there is nothing here that it is about.
+    /// Stored for compatibility with Redis; has no effect.
     skips_sanitizing: bool,
     /// Hashes, see [`crate::password`].
     pub passwords: Vec<Box<str>>,
-    /// What it may do: whatever one of them allows. There is always a first one.
+    /// The user's permissions: a command is allowed if any selector allows it. Never empty.
     selectors: Vec<Selector>,
 }
 
@@ -105,11 +105,11 @@ struct Selector {
     keys: Vec<KeyPattern>,
     all_channels: bool,
     channels: Vec<Vec<u8>>,
-    /// Whether it began with all commands, those of later versions too.
+    /// Whether the rules start from all commands, including those of later versions.
     from_all: bool,
-    /// What was added and taken away since, in order: `+get`, `-@slow`.
+    /// The subsequent grants and revocations, in order: `+get`, `-@slow`.
     rules: Vec<Vec<u8>>,
-    /// By their place in the catalogue.
+    /// Indexed like the catalogue.
     allowed: Vec<bool>,
     /// Exceptions to `allowed` by command and first argument (in lower case): `+select|0`.
     first_arguments: BTreeMap<usize, BTreeMap<Vec<u8>, bool>>,
@@ -146,7 +146,8 @@ impl User {
         user
     }
 
-    /// Reads what [`Self::describe`] wrote, perhaps of another version: what is unknown here has no effect.
+    /// Parses the output of [`Self::describe`], possibly from another version. Unknown rules are
+    /// ignored.
     #[must_use]
     pub fn parse(catalogue: &Catalogue, text: &[u8]) -> Self {
         let mut user = Self::new(catalogue);
@@ -160,11 +161,11 @@ impl User {
         user
     }
 
-    /// Applies a rule, which isn't about a certain password. Nothing changes if it can't be.
+    /// Applies a rule other than adding or removing a password.
     ///
     /// # Errors
     ///
-    /// When it has no effect.
+    /// If the rule is rejected. The user is then unchanged.
     pub fn set(&mut self, catalogue: &Catalogue, rule: &[u8]) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_slice() {
             b"" => {}
@@ -198,7 +199,7 @@ impl User {
     ///
     /// # Errors
     ///
-    /// When it is no hash, or there are too many.
+    /// If the hash is invalid, or the user has too many passwords.
     pub fn add_password(&mut self, hash: &str) -> Result<(), RuleError> {
         password::check(hash).map_err(|_| RuleError::Hash)?;
         if !self.passwords.iter().any(|known| **known == *hash) {
@@ -211,7 +212,7 @@ impl User {
         Ok(())
     }
 
-    /// The rules that make this user, as `ACL LIST` shows them.
+    /// The rules that define this user, as `ACL LIST` shows them.
     ///
     /// # Panics
     ///
@@ -261,7 +262,7 @@ impl User {
             .map(|it| [it.command_rules(), it.key_rules(), it.channel_rules()])
     }
 
-    /// Whether it may everything.
+    /// Whether the user has all permissions.
     #[must_use]
     pub fn is_unrestricted(&self) -> bool {
         self.selectors.iter().any(|it| {
@@ -273,11 +274,11 @@ impl User {
         })
     }
 
-    /// Whether it may run a command.
+    /// Authorizes a command.
     ///
     /// # Errors
     ///
-    /// When it may not: because of the command, or else of the last key that nothing allows.
+    /// If it is denied. The error names the command, or else the last key that no selector allows.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
         let mut denied = Denied::Command;
         for selector in &self.selectors {
@@ -465,7 +466,7 @@ impl Selector {
         }
     }
 
-    /// Writes a rule down, instead of those that it makes void.
+    /// Records a rule, and removes those that it supersedes.
     fn note(&mut self, about: &[u8], allow: bool) {
         let about = about.to_ascii_lowercase();
         self.rules.retain(|known| {
@@ -555,7 +556,8 @@ impl KeyPattern {
         self.grants(access) && glob_match(&self.pattern, key)
     }
 
-    /// Whether it allows all keys that begin so: then it matches the prefix, and whatever follows, too.
+    /// Whether all keys with this prefix are allowed: the pattern must match the prefix with any
+    /// suffix.
     fn covers(&self, prefix: &[u8], access: Access) -> bool {
         let is_open = match &*self.pattern {
             [.., b'\\', b'*'] => false,

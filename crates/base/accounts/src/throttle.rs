@@ -15,7 +15,7 @@ pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A sender is forgotten this long after its last charged guess.
 const MEMORY: Duration = Duration::from_secs(60);
-/// Senders that are tracked at once.
+/// The maximum number of tracked senders.
 const SENDERS_MAX: usize = 65_536;
 /// Guesses remembered per sender.
 const GUESSES_MAX: usize = 4;

@@ -1,7 +1,7 @@
 //! The binary's allocator, chosen for many small allocations on several threads.
 //!
-//! In a crate of its own, because every allocation passes through the code made here, and the binary's own code is
-//! compiled without optimisation.
+//! It is a separate crate because every allocation runs the code generated here, and the binary's
+//! own code is compiled without optimisation.
 
 use core::ffi::{c_int, c_long};
 use std::sync::LazyLock;
@@ -32,9 +32,10 @@ pub fn release_free_memory() {
     mi_collect(false);
 }
 
-/// Makes freed memory return to the system at once, or again after the usual delay.
+/// Selects whether freed memory returns to the system immediately or after the usual delay.
 ///
-/// The first is slow, but a large buffer is then not reused for pages that stay mostly empty.
+/// Immediate release is slow, but a large buffer is then not reused for pages that stay mostly
+/// empty.
 pub fn release_without_delay(is_immediate: bool) {
     static USUAL_MS: LazyLock<c_long> = LazyLock::new(|| mi_option_get(PURGE_DELAY));
     let usual_ms = *USUAL_MS;

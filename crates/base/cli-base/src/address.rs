@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 
 use crate::error::Hint;
 
-/// Addresses of one name that are looked at.
+/// The maximum number of addresses used per host name.
 const ADDRESSES_MAX: usize = 8;
 
 /// The addresses of `host:port`, in the resolver's order; never empty. A server may listen on one

@@ -5,7 +5,7 @@ use std::io;
 
 use rustix::io::Errno;
 
-/// An error with advice. Put outermost of all, or anywhere in the chain.
+/// An error with a hint. It may be anywhere in the chain of causes.
 #[derive(Debug)]
 pub struct Hint {
     message: String,
@@ -59,7 +59,7 @@ fn render(error: &anyhow::Error) -> String {
     text
 }
 
-/// What a cause says about its own remedy.
+/// The hint that a cause provides, if any.
 fn advice<'a>(cause: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
     if let Some(inner) = cause
         .downcast_ref::<io::Error>()

@@ -1,4 +1,4 @@
-//! The flag of a service's HTTP port, and the check of listen addresses before a start.
+//! The flag for a service's HTTP port, and validation of listen addresses before startup.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub struct HttpArgs {
     http_listen: Option<String>,
 }
 
-/// The port, if it was asked for. It is bound first, so that a wrong address costs nothing.
+/// The bound HTTP port, if enabled. It is bound first, so that a wrong address fails early.
 #[derive(Debug)]
 pub struct Bound(Option<Port>);
 
@@ -43,7 +43,7 @@ impl HttpArgs {
 }
 
 impl Bound {
-    /// Answers until the result is dropped.
+    /// Serves requests until the result is dropped.
     pub fn serve(self, service: Arc<dyn Service>) -> Option<Serving> {
         let port = self.0?;
         println!("Metrics are at {}metrics", port.url());

@@ -1,5 +1,5 @@
-//! What the command lines of all services share: flag types, settings from variables and files,
-//! logging, passwords, signals and error output.
+//! Command-line support shared by all services: flag types, settings from environment variables and
+//! files, logging, passwords, signals and error output.
 #![expect(clippy::print_stdout, reason = "the command line owns the terminal")]
 
 pub mod address;

@@ -1,4 +1,4 @@
-//! Diagnostics go to stderr, one line each, as text or JSON; stdout is for answers.
+//! Logging to stderr, one line per event, as text or JSON. Stdout is reserved for results.
 
 use std::fmt::{Debug, Display};
 use std::io::{self, IsTerminal as _, Write};
@@ -92,7 +92,7 @@ pub fn start(args: &LogArgs, node: Option<NodeId>) -> Result<()> {
         .map_err(|error| anyhow!("cannot start logging: {error}"))
 }
 
-/// Writes a message to stderr whatever the filter: as it is, or as an event of a JSON log.
+/// Writes a message to stderr regardless of the filter: verbatim, or as an event of a JSON log.
 pub fn announce(level: Level, message: impl Display) {
     let fields = Map::from_iter([("message".to_owned(), json!(message.to_string()))]);
     match json_line(level, "kontiki", fields) {

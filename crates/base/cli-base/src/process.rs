@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 
 const DUPLICATE_WINDOW: Duration = Duration::from_millis(100);
 
-/// The start of the line that a server prints once it serves.
+/// The prefix of the line that a server prints when it is ready.
 pub const READY: &str = "ready";
 
 /// The signals that ask a program to stop.
@@ -34,7 +34,7 @@ impl Signals {
         })
     }
 
-    /// Returns when one has arrived.
+    /// Waits for a stop signal.
     pub async fn asked(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -43,8 +43,8 @@ impl Signals {
         }
     }
 
-    /// After [`Self::asked`]: returns when the user insists. Signals that follow the first at once
-    /// do not count, because `timeout` sends one to the process and another to its group.
+    /// After [`Self::asked`]: waits for a second signal. Signals immediately after the first are
+    /// ignored, because `timeout` sends one to the process and another to its group.
     pub async fn insisted(&mut self) {
         let end = Instant::now() + DUPLICATE_WINDOW;
         while timeout_at(end, self.asked()).await.is_ok() {}

@@ -36,11 +36,11 @@ pub fn password(variable: &str, file: Option<&PathBuf>, question: &str) -> Resul
     terminal.ask(question)
 }
 
-/// A password that is given for the first time: typed twice, if it is typed.
+/// Reads a new password. An interactive prompt asks for it twice.
 ///
 /// # Errors
 ///
-/// As [`password`], and if it is empty or its repetition differs.
+/// As [`password`], and if it is empty or the two entries differ.
 pub fn new_password(file: Option<&PathBuf>, user: &str) -> Result<String> {
     const VARIABLE: &str = "KONTIKI_NEW_PASSWORD";
     let question = format!("new password of {user}");
@@ -74,7 +74,7 @@ pub fn random<const BYTES: usize>() -> Result<[u8; BYTES]> {
     Ok(bytes)
 }
 
-/// A terminal that shows nothing of what is typed, until it is dropped.
+/// A terminal with echo disabled until it is dropped.
 struct Terminal {
     file: File,
     before: Termios,

@@ -17,11 +17,11 @@ use clap::builder::BoolishValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
-/// The id and the flag of the file.
+/// The argument id and flag name of the configuration file.
 const CONFIG: &str = "config";
 
 /// The hidden flag of the game's child process. It gets its parent's settings as flags, so that a
-/// restart does not depend on what has become of the file.
+/// restart is unaffected by later changes to the file.
 const AS_GAME: &str = "as_game";
 
 /// Builds a program's command line, including what [`extend`] adds. It is a function because most
@@ -33,9 +33,9 @@ pub type MakeCommand = fn() -> Command;
 pub struct Service {
     /// Its name for `kontiki config check`.
     pub name: &'static str,
-    /// Its subcommands.
+    /// Its subcommand path.
     path: &'static [&'static str],
-    /// The beginning of its variables' names.
+    /// The prefix of its environment variables.
     prefix: &'static str,
 }
 
@@ -52,7 +52,8 @@ pub const SERVICES: [Service; 8] = [
     Service { name: "miner-worker", path: &["miner", "worker"], prefix: "KONTIKI_MINER_WORKER" },
 ];
 
-/// A node's two ways into a cluster. They may be combined, but either one overrides both in the file.
+/// The two ways for a node to enter a cluster. They may be combined, but either one overrides both
+/// in the file.
 const BOOTSTRAP_FLAGS: [&str; 2] = ["peers", "join"];
 
 static WORDS: OnceLock<Vec<OsString>> = OnceLock::new();
@@ -93,8 +94,8 @@ pub fn words() -> Result<&'static [OsString]> {
     Ok(WORDS.get().context("the command line is not parsed yet")?)
 }
 
-/// Adds the file's settings that neither a flag nor a variable overrides. A command line that is
-/// wrong in itself is returned as it is, for the parser to explain.
+/// Adds the file's settings that neither a flag nor a variable overrides. An invalid command line
+/// is returned unchanged, for the parser to report.
 ///
 /// # Errors
 ///
@@ -194,7 +195,7 @@ impl Service {
         found.expect("a test finds every service")
     }
 
-    /// Its part of a parsed command line, if that runs this service.
+    /// The service's part of a parsed command line, if it selects this service.
     fn matches<'a>(&self, root: &'a ArgMatches) -> Option<&'a ArgMatches> {
         let mut path = self.path.iter();
         path.try_fold(root, |matches, name| matches.subcommand_matches(name))

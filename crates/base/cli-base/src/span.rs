@@ -31,7 +31,7 @@ impl fmt::Display for Span {
 ///
 /// # Errors
 ///
-/// If the text is not a duration, or is too long a one.
+/// If the text is not a duration, or the duration is too long.
 pub fn seconds(text: &str) -> Result<u32, String> {
     u32::try_from(stdx::duration::whole_seconds(text)?).map_err(|_| "too long".to_owned())
 }

@@ -42,7 +42,7 @@ impl Exposition {
         self.one(name, kind, help, value);
     }
 
-    /// Appends a line that is in the format already.
+    /// Appends a preformatted line.
     pub fn line(&mut self, line: impl Display) {
         self.push(&format_args!("{line}\n"));
     }

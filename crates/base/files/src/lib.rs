@@ -52,7 +52,8 @@ fn make_dir_with_mode(dir: &Path, mode: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces a small file, or makes it: a power loss leaves all of the old content or all of the new.
+/// Atomically creates or replaces a small file: a power loss leaves either the old or the new
+/// content.
 ///
 /// # Errors
 ///
@@ -70,7 +71,7 @@ fn publish(mut out: File, staged: &Path, file: &Path, content: &[u8]) -> io::Res
     sync_names_around(file)
 }
 
-/// Makes the names in the directory of a file or directory durable, its own among them.
+/// Syncs the parent directory of a path, which makes its entries durable.
 ///
 /// # Errors
 ///
@@ -96,7 +97,7 @@ fn is_closed(error: &io::Error) -> bool {
     )
 }
 
-/// Whether a path is the current directory in the shape that `Path::parent` gives it.
+/// Whether a path is the current directory, as `Path::parent` represents it.
 fn is_here(path: &Path) -> bool {
     path.as_os_str().is_empty()
 }

@@ -17,10 +17,10 @@ pub const PIECE_BYTES: usize = 512 << 10;
 const REST_MIN: Duration = Duration::from_millis(4);
 const REST_MAX: Duration = Duration::from_millis(10);
 
-/// What a file loses at once.
+/// The number of bytes truncated per step.
 const STEP_BYTES: u64 = 4 << 20;
 
-/// Leaves the disk to others for about as long as it was kept busy.
+/// Sleeps for about as long as the disk was busy, to yield it to other writers.
 pub fn rest(busy: Duration) {
     thread::sleep(busy.clamp(REST_MIN, REST_MAX));
 }

@@ -1,5 +1,4 @@
-//! Writes the samples of all targets into a directory, one directory per target: what cargo-fuzz
-//! starts from.
+//! Writes the seed corpus for cargo-fuzz: one directory of samples per target.
 //!
 //! `cargo run -p fuzz-bodies --example write_corpus -- fuzz/corpus`
 

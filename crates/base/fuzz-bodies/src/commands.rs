@@ -9,7 +9,7 @@ use kv_core::{
     StateMachine, StringCommand, Transaction, begin_payload, decode_replies, encode_replies,
 };
 
-/// A forwarded batch: whatever reads writes as the same bytes, command by command too.
+/// A forwarded batch that decodes must re-encode to the same bytes, also command by command.
 pub(crate) fn run_commands(bytes: &[u8]) {
     let mut rest = bytes;
     if let Ok(command) = Command::decode(&mut rest) {
@@ -32,7 +32,7 @@ pub(crate) fn run_commands(bytes: &[u8]) {
     }
 }
 
-/// Forwarded replies: whatever reads writes as what reads the same.
+/// Forwarded replies that decode must survive an encoding round trip.
 pub(crate) fn run_replies(bytes: &[u8]) {
     if let Ok(replies) = decode_replies(Bytes::copy_from_slice(bytes)) {
         let mut written = BytesMut::new();
@@ -42,7 +42,7 @@ pub(crate) fn run_replies(bytes: &[u8]) {
     }
 }
 
-/// A log entry: applied or refused, alike on every replica, and no panic.
+/// A log entry must be applied or rejected identically on every replica, without a panic.
 pub(crate) fn run_apply(bytes: &[u8]) {
     let mut tables = [MapTable::default(), MapTable::default()];
     let mut outcomes = Vec::new();
@@ -62,7 +62,7 @@ pub(crate) fn run_apply(bytes: &[u8]) {
     assert_eq!(tables[0], tables[1], "replicas differ");
 }
 
-/// Applies commands that were checked; there is a reply for each.
+/// Applies validated commands, and returns one reply for each.
 fn apply(commands: &[u8], count: usize) -> Vec<Reply> {
     let mut payload = BytesMut::new();
     begin_payload(&mut payload, 1_000);

@@ -23,7 +23,7 @@ pub struct Target {
     pub name: &'static str,
     /// Accepts any bytes, and panics if an invariant is violated.
     pub run: fn(&[u8]),
-    /// Good input.
+    /// Generates valid inputs.
     pub samples: fn() -> Vec<Vec<u8>>,
 }
 
@@ -245,7 +245,7 @@ fn resp_commands() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// The length of pieces, then what a client sends.
+/// Samples that consist of a chunk length followed by client input.
 fn lines() -> Vec<Vec<u8>> {
     let long = format!("\x01Put:key:{}\nGet:k\n", "0123456789".repeat(7));
     [
@@ -289,7 +289,7 @@ fn lsp_datagrams() -> Vec<Vec<u8>> {
     messages.iter().map(encode).collect()
 }
 
-/// Steps for the endpoint: what to do, how many bytes, the bytes.
+/// Steps for the endpoint, each an operation, a length and a payload.
 fn lsp_steps() -> Vec<Vec<u8>> {
     let mut real = Vec::new();
     for (what, datagram) in (0_u8..).step_by(16).zip(lsp_datagrams()) {

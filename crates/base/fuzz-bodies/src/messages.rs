@@ -12,7 +12,7 @@ use raft::{
 };
 use stdx::{LogIndex, NodeId, Term};
 
-/// A message, or the payload of an entry: whatever reads writes as what reads the same.
+/// A message or entry payload that decodes must survive an encoding round trip.
 pub(crate) fn run(bytes: &[u8]) {
     if let Ok(message) = wire::decode(&mut Bytes::copy_from_slice(bytes)) {
         let mut written = BytesMut::new();

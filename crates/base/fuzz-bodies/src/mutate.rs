@@ -2,11 +2,11 @@
 
 use stdx::Prng;
 
-/// Bytes of the largest input.
+/// The maximum input size.
 const INPUT_BYTES_MAX: usize = 64 << 10;
-/// Bytes of the largest block that is moved or copied.
+/// The maximum size of a moved or copied block.
 const BLOCK_BYTES_MAX: usize = 64;
-/// Numbers at which code changes its mind.
+/// Boundary values.
 const EDGES: [u64; 12] = [
     0,
     1,
@@ -22,7 +22,7 @@ const EDGES: [u64; 12] = [
     u64::MAX,
 ];
 
-/// Makes inputs out of samples. The same seed and samples give the same inputs.
+/// Generates inputs by mutating samples. The same seed and samples give the same inputs.
 #[derive(Clone, Debug)]
 pub struct Mutator {
     prng: Prng,
@@ -99,7 +99,7 @@ impl Mutator {
         }
     }
 
-    /// Writes an edge over one, two, four or eight bytes.
+    /// Overwrites one, two, four or eight bytes with a boundary value.
     fn put_edge(&mut self, bytes: &mut [u8], at: usize) {
         let edge = *self.prng.choose(&EDGES).expect("there are edges");
         let width = 1 << self.prng.below(4);
@@ -113,7 +113,7 @@ impl Mutator {
         }
     }
 
-    /// Adds a little to one byte.
+    /// Adds a small delta to one byte.
     fn count_on(&mut self, bytes: &mut [u8]) {
         if !bytes.is_empty() {
             let at = self.prng.index(bytes.len());

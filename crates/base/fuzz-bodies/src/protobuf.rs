@@ -12,8 +12,8 @@ use kv_proto::kv::v1::{
 use kv_proto::lock::v1::{AcquireRequest, ReleaseRequest, RenewRequest, release_request::Who};
 use prost::Message;
 
-/// The first byte chooses the request, the rest is it: whatever reads writes as what reads the
-/// same.
+/// The first byte selects the request type, and the rest is the message. If it decodes, it must
+/// survive an encoding round trip.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((&what, bytes)) = bytes.split_first() else {
         return;
@@ -147,7 +147,7 @@ fn other_samples() -> Vec<Vec<u8>> {
     ]
 }
 
-/// The requests that write, behind the first byte by which `kv::grpc::fuzz_requests` knows them.
+/// The write requests, each prefixed with its selector byte for `kv::grpc::fuzz_requests`.
 pub(crate) fn write_samples() -> Vec<Vec<u8>> {
     let kinds = [(0, 0), (2, 1), (3, 2), (4, 3), (6, 4)];
     let samples = samples();

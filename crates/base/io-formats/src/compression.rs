@@ -23,10 +23,10 @@ pub enum Compression {
     Bzip2,
 }
 
-/// What decompressors read at once.
+/// The read buffer size of decompressors.
 const COMPRESSED_BYTES: usize = 256 << 10;
 
-/// First bytes that nothing else starts with.
+/// Unambiguous magic numbers.
 const MARKS: [(&[u8], Compression); 6] = [
     (b"\x1f\x8b\x08", Compression::Gzip),
     (b"\x28\xb5\x2f\xfd", Compression::Zstd),
@@ -36,7 +36,7 @@ const MARKS: [(&[u8], Compression); 6] = [
     (b"\x17\x72\x45\x38\x50\x90", Compression::Bzip2),
 ];
 
-/// Files that can't be read as text, and what to do about them.
+/// The magic numbers of unsupported formats, each with advice.
 const OTHERS: [(&[u8], &str); 14] = [
     (
         b"\xfd7zXZ\0",
@@ -145,7 +145,7 @@ pub fn unsupported(head: &[u8], location: &str) -> Option<&'static str> {
 ///
 /// # Errors
 ///
-/// Says what the file is, if it is a known binary format or does not match its name.
+/// Describes the file, if it has a known binary format or does not match its name.
 pub fn recognise(head: &[u8], named: Compression) -> Result<Compression, String> {
     let marked = match head {
         // The level, between the name and the first block.
@@ -181,7 +181,7 @@ pub fn recognise(head: &[u8], named: Compression) -> Result<Compression, String>
     ))
 }
 
-/// The length of the frame that decompressors pass over, if there is one at the front.
+/// The length of the skippable frame at the start, if there is one.
 fn skippable(head: &[u8]) -> Option<usize> {
     let [0x50..=0x5f, 0x2a, 0x4d, 0x18, length @ ..] = head else {
         return None;
@@ -220,7 +220,7 @@ pub fn unpack(compression: Compression, compressed: Box<dyn Read>) -> io::Result
     }))
 }
 
-/// The library takes no frame at all for a torn one.
+/// Handles empty input, which the library mistakes for a truncated frame.
 fn decompress_zstd(mut compressed: BufReader<Box<dyn Read>>) -> io::Result<Box<dyn Read>> {
     if io::BufRead::fill_buf(&mut compressed)?.is_empty() {
         return Ok(Box::new(io::empty()));
@@ -228,7 +228,7 @@ fn decompress_zstd(mut compressed: BufReader<Box<dyn Read>>) -> io::Result<Box<d
     Ok(Box::new(zstd::Decoder::with_buffer(compressed)?))
 }
 
-/// Says what its errors mean.
+/// A decompressing reader that adds context to its errors.
 struct Decompressed {
     decompressed: Box<dyn Read>,
     compression: Compression,

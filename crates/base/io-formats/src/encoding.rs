@@ -10,7 +10,7 @@ use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Decoder, Encoding as Table, UTF_8, UTF_16BE, UTF_16LE};
 use serde::{Deserialize, Serialize};
 
-/// How the text of a file is written.
+/// The text encoding of a file.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Encoding {
@@ -23,7 +23,7 @@ pub enum Encoding {
     Named(CodePage),
 }
 
-/// An encoding of the web's standard.
+/// An encoding from the WHATWG Encoding Standard.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct CodePage(&'static Table);
 
@@ -90,8 +90,8 @@ impl Encoding {
     }
 }
 
-/// All of a text in UTF-8, written as [`Encoding::Auto`] finds out, and the code page where that is
-/// a guess.
+/// Decodes a whole text to UTF-8, with the detection of [`Encoding::Auto`]. Also returns the code
+/// page if it was guessed.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> (String, Option<CodePage>) {
     let look = Look::at(bytes, true, Encoding::Auto);
@@ -108,11 +108,11 @@ pub fn decode(bytes: &[u8]) -> (String, Option<CodePage>) {
 /// The conversion that turns a file into UTF-8.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Writing {
-    /// Nothing: it is, or its encoding is unknown.
+    /// No conversion: the file is UTF-8, or its encoding is unknown.
     Plain,
     /// Each byte is a character, so lines can be found first and converted afterwards.
     Narrow(CodePage),
-    /// It is converted as it is read, from its start.
+    /// The file is converted as a stream, from its start.
     Wide(CodePage),
 }
 
@@ -127,7 +127,7 @@ impl CodePage {
         }
     }
 
-    /// Lines in UTF-8, if they aren't that already.
+    /// Converts lines to UTF-8; `None` if they need no conversion.
     #[must_use]
     pub fn convert(self, lines: &[u8]) -> Option<Vec<u8>> {
         let (text, _) = self.0.decode_without_bom_handling(lines);
@@ -137,7 +137,7 @@ impl CodePage {
         }
     }
 
-    /// All of a source in UTF-8.
+    /// Wraps a source in a reader that converts it to UTF-8.
     #[must_use]
     pub fn reader(self, source: Box<dyn Read>) -> Box<dyn Read> {
         Box::new(Converted {
@@ -202,7 +202,7 @@ impl Look {
     }
 }
 
-/// What is written without a mark.
+/// Guesses the encoding of a text without a byte order mark.
 fn guess(head: &[u8], is_whole: bool) -> Look {
     if head.is_ascii() && !head.contains(&0) {
         return Look::known(Writing::Plain, 0);
@@ -229,7 +229,7 @@ fn guess(head: &[u8], is_whole: bool) -> Look {
     Look::guessed(found.writing())
 }
 
-/// UTF-16 without a mark shows in text by every other byte being zero.
+/// Detects UTF-16 without a byte order mark, in which every other byte is zero.
 fn wide(head: &[u8]) -> Option<&'static Table> {
     const PAIRS_MAX: usize = 4_096;
     let (pairs, _) = head.as_chunks::<2>();
@@ -243,7 +243,7 @@ fn wide(head: &[u8]) -> Option<&'static Table> {
     }
 }
 
-/// Bytes that are read before they are converted.
+/// The size of the conversion buffer.
 const CONVERTED_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -252,7 +252,7 @@ enum State {
     Done,
 }
 
-/// A source as UTF-8.
+/// A reader that converts its source to UTF-8.
 struct Converted {
     source: Box<dyn Read>,
     decoder: Decoder,

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// The fields of a line, as they are written.
+/// Splits a line into raw fields, without unquoting them.
 #[must_use]
 pub fn split(line: &[u8], delimiter: u8) -> Vec<&[u8]> {
     let mut fields = Vec::new();
@@ -99,8 +99,8 @@ fn contains_any(text: &[u8], wanted: [u8; 4]) -> bool {
     found & ONES << 7 != 0
 }
 
-/// What is usually between fields. Where lines could be cut at two of them, it is the first one: a
-/// decimal comma is no delimiter, and neither is a bar within a field.
+/// Common delimiters, by priority. If two would split the lines, the earlier one wins: a decimal
+/// comma or a `|` within a field is not a delimiter.
 const DELIMITERS: [u8; 4] = [b'\t', b';', b',', b'|'];
 
 /// Detects the delimiter of these lines; `None` if it is absent or unusual.

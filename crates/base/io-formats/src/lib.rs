@@ -1,5 +1,5 @@
-//! Reading and writing files as users have them: text encodings, compression, CSV fields, and
-//! storage in a directory or an object store.
+//! File formats and storage: text encodings, compression, CSV fields, and output to a directory or
+//! an object store.
 //!
 //! MapReduce, k-means, the market and the database's command line share this crate. The features
 //! `compression` and `objects` add the decompressors and the object store client, which take long

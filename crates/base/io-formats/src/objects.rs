@@ -23,7 +23,7 @@ mod profile;
 
 pub(crate) use azure::{CopyStatus, copy_status};
 
-/// What one request asks for.
+/// The size of one range request.
 const RANGE_BYTES: u64 = 8 << 20;
 
 /// Splits `s3://bucket/key` into `s3://bucket` and `key`.
@@ -42,8 +42,8 @@ pub fn split_url(location: &str) -> Result<(&str, &str), String> {
     Ok((&location[..end], location[end..].trim_start_matches('/')))
 }
 
-/// A client of the store with this bucket (`s3://bucket`). Options that the environment doesn't
-/// name may be given.
+/// Creates a client for a bucket (`s3://bucket`). `defaults` supplies options that the environment
+/// does not set.
 ///
 /// # Errors
 ///
@@ -73,8 +73,8 @@ pub fn connect(bucket: &str, defaults: &[(&str, &str)]) -> Result<Arc<dyn Object
     Ok(store.into())
 }
 
-/// Lets a store be used without TLS whose address says so. Who writes `http://` into a variable
-/// means it: the stores' own tools ask no second time, and the library does.
+/// Allows plain HTTP if the configured endpoint starts with `http://`. The stores' own tools need
+/// no further opt-in, but the library does.
 fn plain_http(environment: &[(String, String)]) -> Option<(&'static str, &'static str)> {
     let is_plain = |(name, value): &(String, String)| {
         let scheme = value.get(..7).unwrap_or_default();
@@ -84,7 +84,7 @@ fn plain_http(environment: &[(String, String)]) -> Option<(&'static str, &'stati
     found.then_some(("allow_http", "true"))
 }
 
-/// Variables with the address of a store.
+/// Environment variables that set a store's endpoint.
 const ENDPOINTS: [&str; 5] = [
     "AWS_ENDPOINT",
     "AWS_ENDPOINT_URL",
@@ -120,7 +120,7 @@ pub fn runtime() -> io::Result<&'static Runtime> {
         .map_err(|error| io::Error::new(error.kind(), error.to_string()))
 }
 
-/// A request in flight; given up when dropped.
+/// A request in flight. Dropping it cancels the request.
 #[derive(Debug)]
 pub struct Pending<T> {
     answer: Receiver<object_store::Result<T>>,
@@ -168,7 +168,7 @@ pub(crate) fn failure(what: &'static str) -> object_store::Error {
     }
 }
 
-/// Asks for a range of an object.
+/// Starts fetching a range of an object.
 pub fn fetch(
     runtime: &Runtime,
     store: &Arc<dyn ObjectStore>,
@@ -192,7 +192,7 @@ pub struct ObjectReader {
     store: Arc<dyn ObjectStore>,
     runtime: &'static Runtime,
     path: Path,
-    /// Not asked for yet.
+    /// The range that has not been requested yet.
     rest: Range<u64>,
     ahead: Option<Pending<Bytes>>,
     bytes: Bytes,
@@ -218,7 +218,7 @@ impl ObjectReader {
         reader
     }
 
-    /// Asks for the next range.
+    /// Requests the next range.
     fn ask(&mut self) {
         if self.rest.is_empty() {
             return;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::limits;
 
-/// How far a task is. One for each attempt, shared by reference or in an [`Arc`].
+/// The progress counters of one task attempt, shared by reference or in an [`Arc`].
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Records read.
@@ -22,7 +22,7 @@ pub struct Progress {
     pub uploaded_bytes: AtomicU64,
     /// Runs written because memory was full.
     pub spills: AtomicU64,
-    /// The number of the split that is read, among the task's.
+    /// The index of the split being read, among the task's splits.
     pub split: AtomicUsize,
     status: Mutex<String>,
 }
@@ -40,7 +40,7 @@ pub struct ProgressSnapshot {
     pub output_records: u64,
     /// Bytes written so far.
     pub output_bytes: u64,
-    /// Bytes of the result that an object store has so far.
+    /// Bytes uploaded to an object store so far.
     pub uploaded_bytes: u64,
     /// Runs written because memory was full.
     pub spills: u64,
@@ -49,13 +49,13 @@ pub struct ProgressSnapshot {
 }
 
 impl Progress {
-    /// Nothing done yet.
+    /// Creates zeroed counters.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What it says now.
+    /// The current values.
     #[must_use]
     pub fn snapshot(&self) -> ProgressSnapshot {
         ProgressSnapshot {
@@ -74,7 +74,7 @@ impl Progress {
         }
     }
 
-    /// Which of its splits a map task reads, counted from 0, or read last.
+    /// The zero-based index of the split that a map task is reading, or read last.
     #[must_use]
     pub fn split(&self) -> usize {
         self.split.load(Ordering::Relaxed)
@@ -99,14 +99,14 @@ impl Progress {
 #[error("cancelled")]
 pub struct Cancelled;
 
-/// Stops a task, which checks it at every block of input and output.
+/// A cancellation token. A task checks it at every block of input and output.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel {
     flag: Arc<AtomicBool>,
 }
 
 impl Cancel {
-    /// Not cancelled.
+    /// Creates a token that is not cancelled.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -117,7 +117,7 @@ impl Cancel {
         self.flag.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it was called.
+    /// Whether the task was cancelled.
     #[must_use]
     #[inline]
     pub fn is_cancelled(&self) -> bool {

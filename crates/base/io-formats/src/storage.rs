@@ -25,9 +25,9 @@ pub use objects::{Upload, explain, in_memory};
 use crate::progress::{Cancel, Progress};
 use directory::Directory;
 
-/// A place for a job's output. Calls block.
+/// The storage for a job's output. Calls block.
 pub trait Storage: fmt::Debug + Send + Sync {
-    /// As people write it.
+    /// The path or URL, for display.
     fn location(&self) -> &str;
 
     /// The directory, if it is one.
@@ -42,11 +42,11 @@ pub trait Storage: fmt::Debug + Send + Sync {
     fn entries(&self, folder: &str, is_last: fn(&str) -> bool)
     -> Result<Vec<String>, StorageError>;
 
-    /// Opens a file; none if it doesn't exist.
+    /// Opens a file; `None` if it does not exist.
     ///
     /// # Errors
     ///
-    /// When it can't be read.
+    /// If it cannot be read.
     fn open(&self, name: &str) -> Result<Option<Box<dyn Read>>, StorageError>;
 
     /// Creates a small file unless it exists. Of concurrent callers, exactly one succeeds.
@@ -63,8 +63,8 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// If the write fails; it may still have taken effect.
     fn replace(&self, name: &str, content: &[u8]) -> Result<(), StorageError>;
 
-    /// Where a large file is written before [`Self::deliver`]: in its place if that is possible,
-    /// else in the directory `scratch`.
+    /// The path at which to write a large file before [`Self::deliver`]: its final location if
+    /// possible, else in the directory `scratch`.
     fn draft(&self, name: &str, scratch: &Path) -> PathBuf;
 
     /// Atomically publishes a file that was written at its [`Self::draft`].
@@ -88,18 +88,18 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// If a file cannot be renamed, or exists under neither name.
     fn place(&self, moves: &[Move]) -> Result<(), StorageError>;
 
-    /// Removes files. Those that don't exist are removed already.
+    /// Removes files. Missing files are ignored.
     ///
     /// # Errors
     ///
-    /// When one can't be removed.
+    /// If a file cannot be removed.
     fn remove(&self, names: &[&str]) -> Result<(), StorageError>;
 
-    /// Removes a folder and all that is in it.
+    /// Removes a folder recursively.
     ///
     /// # Errors
     ///
-    /// When something can't be removed.
+    /// If an entry cannot be removed.
     fn remove_folder(&self, folder: &str) -> Result<(), StorageError>;
 }
 
@@ -108,7 +108,7 @@ pub trait Storage: fmt::Debug + Send + Sync {
 pub enum Created {
     /// The file is new.
     New,
-    /// There was one, and it is as it was.
+    /// The file already existed, and is unchanged.
     Existed,
 }
 
@@ -123,7 +123,7 @@ pub struct Move {
     pub bytes: u64,
 }
 
-/// Whether a place is an object store, to which results are uploaded.
+/// Whether a location is in an object store, to which results are uploaded.
 #[must_use]
 pub fn is_remote(location: &str) -> bool {
     ["s3://", "gs://", "az://"]
@@ -131,12 +131,12 @@ pub fn is_remote(location: &str) -> bool {
         .any(|scheme| location.starts_with(scheme))
 }
 
-/// Opens a place for output: a path, or the URL of a prefix in an object store. Nothing is created,
-/// and no store is asked.
+/// Opens an output location: a path, or the URL of a prefix in an object store. It creates nothing
+/// and sends no request.
 ///
 /// # Errors
 ///
-/// When the URL can't be understood, or the environment doesn't say how to reach the store.
+/// If the URL is invalid, or the environment does not configure access to the store.
 pub fn open(location: &str) -> Result<Arc<dyn Storage>, StorageError> {
     if is_remote(location) {
         return open_objects(location);
@@ -175,7 +175,7 @@ fn open_objects(location: &str) -> Result<Arc<dyn Storage>, StorageError> {
     })
 }
 
-/// An upload in progress: none, in a build without the feature `objects`.
+/// An upload in progress. Uninhabited in a build without the feature `objects`.
 #[cfg(not(feature = "objects"))]
 #[derive(Debug)]
 pub enum Upload {}
@@ -197,13 +197,13 @@ impl Upload {
     ///
     /// # Errors
     ///
-    /// Never: there is none.
+    /// Never: the type is uninhabited.
     pub fn finish(self) -> Result<(), StorageError> {
         match self {}
     }
 }
 
-/// Begins an object in a folder of a store.
+/// Starts uploading an object to a folder of a store.
 ///
 /// # Errors
 ///

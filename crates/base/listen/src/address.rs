@@ -28,7 +28,7 @@ impl Reach {
         }
     }
 
-    /// As [`of_flag`](Self::of_flag), where there may be encryption.
+    /// As [`of_flag`](Self::of_flag), for a listener that may use TLS.
     #[must_use]
     pub const fn of_flags(insecure_listen: bool, encrypts: bool) -> Self {
         if encrypts && !insecure_listen {
@@ -54,14 +54,14 @@ pub fn host_of(address: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// The addresses behind `host:port`, those of IPv4 first.
+/// Resolves `host:port`, with IPv4 addresses first.
 ///
-/// `localhost` is often `::1` before it is `127.0.0.1`, but more is typed and configured with the latter.
-/// Names are looked up while the caller waits: for the start of a program, not for its busy hours.
+/// `localhost` often resolves to `::1` before `127.0.0.1`, but clients are more often configured
+/// with the latter. The lookup blocks, so call it only at startup.
 ///
 /// # Errors
 ///
-/// When it is not `host:port`, or the host cannot be resolved.
+/// If it is not `host:port`, or the host cannot be resolved.
 pub fn resolve(address: &str) -> Result<Vec<SocketAddr>, Error> {
     // `::1` alone would be taken for port 1 of the host `:`.
     if address.parse::<IpAddr>().is_ok() {

@@ -19,17 +19,17 @@ use crate::nodes::{self, NODES_FILE, NodeNames};
 use crate::x509::Fields;
 use crate::{Identity, host_of};
 
-/// The authorities whose certificates are believed, one or more.
+/// The file with one or more trusted CA certificates.
 pub const AUTHORITY_FILE: &str = "ca.crt";
-/// The own certificate, with those between it and the authority behind it.
+/// The file with this process's certificate, followed by its intermediates.
 pub const CERTIFICATE_FILE: &str = "tls.crt";
-/// The own certificate's private key.
+/// The file with the certificate's private key.
 pub const KEY_FILE: &str = "tls.key";
 
-/// Far more than certificates take.
+/// A generous limit on the size of a certificate file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The end of times, for certificates.
+/// A time after the expiry of any certificate.
 const NEVER: Duration = Duration::from_secs(1 << 40);
 
 /// Why certificates can't be used.
@@ -38,7 +38,7 @@ pub enum TlsError {
     /// A file is missing or unreadable.
     #[error("{} can't be read", .path.display())]
     Read {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
         /// The operating system's error.
         #[source]
@@ -47,7 +47,7 @@ pub enum TlsError {
     /// A file lacks the expected content.
     #[error("{} holds no {what}", .path.display())]
     Nothing {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
         /// The expected content.
         what: &'static str,
@@ -84,18 +84,18 @@ impl TlsError {
     }
 }
 
-/// Certificates that fit together, ready for use.
+/// A validated set of certificates, ready for use.
 #[derive(Debug)]
 pub(crate) struct Certificates {
-    /// Of the files that they were read from.
+    /// A hash of the source files.
     pub(crate) mark: u64,
     roots: Arc<RootCertStore>,
-    /// One for each [`Speech`](crate::Speech). `None` if there is no own certificate.
+    /// One for each [`Speech`](crate::Speech). `None` if this process has no certificate.
     pub(crate) server: Option<[Arc<ServerConfig>; 3]>,
     pub(crate) client: Arc<ClientConfig>,
-    /// When the own certificate ends, in seconds since 1970.
+    /// The expiry of this process's certificate, in Unix seconds.
     pub(crate) until: Option<u64>,
-    /// The own certificate and its intermediates; empty if there is none.
+    /// This process's certificate and its intermediates; empty if there is none.
     chain: Vec<CertificateDer<'static>>,
     /// The content of [`NODES_FILE`].
     allowed_nodes: NodeNames,
@@ -115,7 +115,7 @@ pub(crate) enum Role {
 /// The content of the files.
 pub(crate) struct Files {
     authority: Vec<u8>,
-    /// Certificate and key: clients may do without.
+    /// The certificate and key, which are optional for clients.
     own: Option<(Vec<u8>, Vec<u8>)>,
     /// Empty if there is no allow-list.
     nodes: Vec<u8>,
@@ -153,7 +153,7 @@ impl Files {
         })
     }
 
-    /// Tells other files from these.
+    /// A hash of the contents, to detect changes.
     pub(crate) fn mark(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (&self.authority, &self.own, &self.nodes).hash(&mut hasher);
@@ -161,7 +161,7 @@ impl Files {
     }
 }
 
-/// What signs, encrypts and checks.
+/// The cryptography provider.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
@@ -236,7 +236,7 @@ impl Certificates {
         })
     }
 
-    /// Checks that peers will accept the own certificate in a role.
+    /// Checks that peers will accept this process's certificate in a role.
     pub(crate) fn check_role(&self, dir: &Path, role: &Role) -> Result<(), TlsError> {
         let address = match role {
             Role::Client => return Ok(()),
@@ -276,7 +276,7 @@ impl Certificates {
         Err(TlsError::Bad { path, trouble })
     }
 
-    /// The own certificate.
+    /// This process's certificate.
     pub(crate) fn own(&self) -> Option<EndEntityCert<'_>> {
         EndEntityCert::try_from(self.chain.first()?).ok()
     }
@@ -367,7 +367,7 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     }
 }
 
-/// Whether others who believe the same authorities will believe this certificate, and until when.
+/// Checks that peers that trust the same CAs will accept this certificate, and returns its expiry.
 fn check(
     dir: &Path,
     roots: &RootCertStore,
@@ -399,7 +399,7 @@ fn check(
     }
 }
 
-/// Why the own certificate was rejected, and what to do. The text follows the file's name.
+/// Why this process's certificate was rejected, and what to do. The text follows the file's name.
 fn explain(error: &webpki::Error, is_self_signed: bool) -> String {
     use webpki::Error;
     let text = match error {

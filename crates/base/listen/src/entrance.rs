@@ -19,7 +19,7 @@ use crate::{
 /// The timeout for a client's first bytes and TLS handshake.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How a TLS connection begins: a record of the handshake.
+/// The first byte of a TLS connection: the handshake record type.
 const HANDSHAKE: u8 = 0x16;
 
 /// The reply to a plaintext client, in HTTP: for [`Entrance::refusal`].
@@ -73,7 +73,7 @@ impl Entrance {
     ///
     /// # Errors
     ///
-    /// When it has as many connections as it may.
+    /// If the client has reached its connection limit.
     pub fn admit(&self, stream: Stream, peer: SocketAddr) -> io::Result<Stream> {
         Ok(stream.with_quota(self.count(peer)?))
     }
@@ -123,7 +123,7 @@ impl Entrance {
     }
 }
 
-/// Connections that were greeted, many at a time.
+/// A stream of admitted connections. Handshakes run concurrently.
 #[derive(Debug)]
 pub struct Arrivals {
     listener: Listener,
@@ -150,12 +150,12 @@ impl Arrivals {
         self.listener.local_addr()
     }
 
-    /// The next connection. Nothing is lost if it is dropped before.
+    /// The next connection. Cancel-safe.
     pub async fn next(&mut self) -> (Stream, SocketAddr) {
         poll_fn(|context| self.poll_arrival(context)).await
     }
 
-    /// As [`next`](Self::next), to be polled.
+    /// The polling form of [`next`](Self::next).
     pub fn poll_arrival(&mut self, context: &mut Context<'_>) -> Poll<(Stream, SocketAddr)> {
         loop {
             while let Poll::Ready(Some(greeted)) = self.greeting.poll_join_next(context) {

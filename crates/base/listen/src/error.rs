@@ -13,7 +13,7 @@ pub enum Error {
         /// The address as given.
         address: Box<str>,
     },
-    /// Its host has no address.
+    /// The host cannot be resolved.
     #[error("cannot resolve host {address}")]
     UnknownHost {
         /// The address as given.
@@ -22,7 +22,7 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// Others than this machine could reach it.
+    /// The address is reachable from other machines.
     #[error("{address} can be reached from other machines, and nothing would be encrypted")]
     Open {
         /// The address as given.
@@ -34,19 +34,19 @@ pub enum Error {
         /// The address as given.
         address: Box<str>,
     },
-    /// This user may not.
+    /// Permission denied.
     #[error("no permission to listen on {address}")]
     Forbidden {
         /// The address as given.
         address: Box<str>,
     },
-    /// It belongs to another machine.
+    /// The address belongs to another machine.
     #[error("{address} is not an address of this machine")]
     NotHere {
         /// The address as given.
         address: Box<str>,
     },
-    /// Anything else.
+    /// Any other operating system error.
     #[error("could not listen on {address}")]
     System {
         /// The address as given.

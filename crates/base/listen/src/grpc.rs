@@ -51,19 +51,19 @@ impl futures_core::Stream for Arrivals {
     }
 }
 
-/// Makes encrypted connections to one server, with certificates that may be renewed meanwhile.
+/// Opens TLS connections to one server, and picks up renewed certificates.
 #[derive(Clone, Debug)]
 pub struct Connector<P = String> {
     /// The TLS configuration, with the trusted CA.
     pub tls: Tls,
     /// The server: `host:port`, or addresses that were resolved earlier.
     pub place: P,
-    /// `host:port`, for which its certificate must be.
+    /// The `host:port` for which the server's certificate must be valid.
     pub name: Arc<str>,
 }
 
 impl Connector {
-    /// To `host:port`.
+    /// A connector for `host:port`.
     #[must_use]
     pub fn new(tls: Tls, address: &str) -> Self {
         Self {

@@ -15,13 +15,13 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::{Error, Reach, allowed};
 
-/// Connections that wait in the kernel to be accepted: many clients may come back at once.
+/// The length of the kernel's accept queue. Many clients may reconnect at once.
 const BACKLOG: i32 = 1_024;
 
 /// A pause after a failure to accept: usually the process has no file descriptor left.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Idle time after which the kernel asks whether the peer is still there.
+/// The idle time after which the kernel sends TCP keepalive probes.
 pub const KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// A bound port. Clients can connect, and wait until they are accepted.
@@ -77,11 +77,11 @@ impl Socket {
         self.local
     }
 
-    /// Begins to accept, on the runtime that it is called on.
+    /// Starts accepting connections on the current runtime.
     ///
     /// # Errors
     ///
-    /// When the runtime can't watch it.
+    /// If the socket cannot be registered with the runtime.
     pub fn listener(self) -> Result<Listener, Error> {
         let inner = TcpListener::from_std(self.socket).map_err(|source| Error::System {
             address: self.address,
@@ -113,7 +113,7 @@ pub struct Listener {
     trouble: Option<Trouble>,
 }
 
-/// The system gives no connections at the moment.
+/// A period in which `accept` keeps failing.
 #[derive(Debug)]
 struct Trouble {
     since: Instant,
@@ -127,12 +127,12 @@ impl Listener {
         self.local
     }
 
-    /// The next connection. Nothing is lost if it is dropped before.
+    /// The next connection. Cancel-safe.
     pub async fn accept(&mut self) -> Connection {
         poll_fn(|context| self.poll_accept(context)).await
     }
 
-    /// As [`accept`](Self::accept), to be polled.
+    /// The polling form of [`accept`](Self::accept).
     pub fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<Connection> {
         loop {
             if let Some(trouble) = &mut self.trouble
@@ -162,7 +162,7 @@ impl Listener {
         }
     }
 
-    /// Waits a little before it tries again. Says so once: it may take long.
+    /// Backs off before the next attempt. Logs only once, since the failure may persist.
     fn hold_on(&mut self, error: &io::Error) {
         let since = self.trouble.take().map(|trouble| trouble.since);
         if since.is_none() {
@@ -187,13 +187,13 @@ impl Stream for Listener {
     }
 }
 
-/// Answers leave at once, and a peer that vanished is noticed some time.
+/// Enables `TCP_NODELAY`, and keepalive to detect dead peers.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))
 }
 
-/// Linux reports here what happened to a connection before it was accepted: see accept(2).
+/// Whether the error concerns a single pending connection, as Linux reports them: see accept(2).
 fn is_of_a_client(error: &io::Error) -> bool {
     matches!(
         error.kind(),

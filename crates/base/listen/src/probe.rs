@@ -7,13 +7,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// A server that is there answers at once.
+/// The probe's timeout. A running server responds immediately.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A harmless request that each frontend answers differently.
 const QUESTION: &[u8] = b"GET / HTTP/1.0\r\n\r\n";
 
-/// What the first frame of HTTP/2 has after its length: settings, for the connection as a whole.
+/// The header of the first HTTP/2 frame after its length: `SETTINGS` on stream 0.
 const SETTINGS: [u8; 6] = [4, 0, 0, 0, 0, 0];
 
 /// The protocol in which a listener answers plaintext.

@@ -18,13 +18,13 @@ use tokio::time::{Instant, Sleep, sleep_until};
 pub struct Allowance {
     /// Concurrent connections.
     pub connections: Option<u32>,
-    /// Bytes that it may send in a second. More wait in its own buffers.
+    /// The inbound rate limit. Excess data waits in the client's buffers.
     pub bytes_per_second: Option<u64>,
     /// Bytes of memory for incomplete requests and unread replies.
     pub memory: Option<u64>,
 }
 
-/// A client takes up more memory than it may.
+/// A client has exceeded its memory quota.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Error)]
 #[error(
     "this client has too much data in flight: its limit is {most} bytes of memory (--client-memory)"
@@ -33,13 +33,14 @@ pub struct TooMuch {
     most: u64,
 }
 
-/// A client that has been quiet may send so much at once, in time.
+/// The burst allowance of an idle client, as a duration at its rate limit.
 const BURST: Duration = Duration::from_secs(1);
 
-/// The longest time that one read may cost.
+/// The maximum delay charged for one read.
 const SPAN_MAX: Duration = Duration::from_secs(3_600);
 
-/// Clients that are remembered although they have left, because they have sent too much.
+/// The maximum number of disconnected clients that are still tracked because they exceeded their
+/// rate.
 const DEBTORS_MAX: usize = 10_000;
 
 /// The usage of each client address. Clones share it.
@@ -52,9 +53,9 @@ pub struct Guests {
 #[derive(Debug)]
 struct Account {
     connections: u32,
-    /// Bytes that are held for it.
+    /// The memory reserved for the client, in bytes.
     held: u64,
-    /// Until when the client would have sent at its rate what it has sent.
+    /// The time at which the bytes received so far are paid off at the client's rate limit.
     sent_until: Instant,
 }
 
@@ -83,7 +84,7 @@ impl Account {
         }
     }
 
-    /// Whether there is nothing to remember: what it owes is forgotten once it is paid.
+    /// Whether the entry can be dropped, which requires that its bandwidth debt is paid off.
     fn is_settled(&self) -> bool {
         self.connections == 0 && self.held == 0 && self.sent_until <= Instant::now()
     }
@@ -99,7 +100,7 @@ impl Guests {
         })
     }
 
-    /// Takes one more connection in; `None` if the client has as many as it may.
+    /// Admits a connection; `None` if the client has reached its connection limit.
     pub(crate) fn enter(&self, peer: SocketAddr) -> Option<ConnectionQuota> {
         let address = client_of(peer.ip());
         let mut accounts = self.by_address.lock();
@@ -173,7 +174,7 @@ impl ConnectionQuota {
         Poll::Ready(())
     }
 
-    /// Notes that it has sent something.
+    /// Charges received bytes to the client.
     pub(crate) fn has_sent(&mut self, bytes: usize) {
         let Some(rate) = self.guests.allowance.bytes_per_second else {
             return;

@@ -9,7 +9,7 @@ use core::pin::Pin;
 
 use tokio::sync::oneshot;
 
-/// A future in a box.
+/// A boxed future.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Runs a server until it ends by itself or, after `shutdown`, has finished its requests in flight.

@@ -16,7 +16,7 @@ use tokio_rustls::TlsStream;
 use crate::Identity;
 use crate::quotas::ConnectionQuota;
 
-/// How long a goodbye may take.
+/// The timeout for sending TLS's `close_notify`.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Encrypted = Box<TlsStream<TcpStream>>;
@@ -26,7 +26,7 @@ type Encrypted = Box<TlsStream<TcpStream>>;
 pub struct Stream {
     way: Way<TcpStream, Encrypted>,
     identity: Option<Identity>,
-    /// Keeps what the client may take up, if there is a limit.
+    /// The connection's share of its client's quota, if there is a limit.
     quota: Option<ConnectionQuota>,
 }
 
@@ -36,14 +36,14 @@ enum Way<P, E> {
     Encrypted(E),
 }
 
-/// The half of a [`Stream`] that is read from.
+/// The read half of a [`Stream`].
 #[derive(Debug)]
 pub struct ReadHalf {
     way: Way<OwnedReadHalf, tokio::io::ReadHalf<Encrypted>>,
     quota: Option<ConnectionQuota>,
 }
 
-/// The half of a [`Stream`] that is written to.
+/// The write half of a [`Stream`].
 #[derive(Debug)]
 pub struct WriteHalf(Way<OwnedWriteHalf, tokio::io::WriteHalf<Encrypted>>);
 
@@ -76,7 +76,7 @@ impl Stream {
         self.identity.as_ref()
     }
 
-    /// Whether others could read along.
+    /// Whether the stream uses TLS.
     #[must_use]
     pub const fn is_encrypted(&self) -> bool {
         matches!(self.way, Way::Encrypted(_))
@@ -106,7 +106,7 @@ impl Stream {
         }
     }
 
-    /// The socket below.
+    /// The underlying socket.
     #[must_use]
     pub fn socket(&self) -> &TcpStream {
         match &self.way {
@@ -133,12 +133,12 @@ impl Stream {
     ///
     /// # Errors
     ///
-    /// When it has left.
+    /// If the peer has disconnected.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         self.socket().peer_addr()
     }
 
-    /// Whether there is something to read, or the end: without a buffer for it.
+    /// Polls for readability or end of stream, without needing a buffer.
     #[inline]
     pub fn poll_read_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if let Some(quota) = &mut self.quota {
@@ -153,11 +153,11 @@ impl Stream {
         }
     }
 
-    /// The first byte that arrives, which is still there afterwards. `None` at the end.
+    /// Peeks at the first byte. `None` at end of stream.
     ///
     /// # Errors
     ///
-    /// When the connection breaks.
+    /// If the connection fails.
     pub async fn first_byte(&mut self) -> io::Result<Option<u8>> {
         match &mut self.way {
             Way::Plain(stream) => {
@@ -175,7 +175,7 @@ impl Stream {
         }
     }
 
-    /// Two halves, for two tasks.
+    /// Splits the stream into halves for two tasks.
     #[must_use]
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         let quota = self.quota;
@@ -211,11 +211,11 @@ impl WriteHalf {
 }
 
 impl ReadHalf {
-    /// Waits until there is something to read, where that can be known without a buffer for it.
+    /// Waits for readability, where that can be detected without a buffer.
     ///
     /// # Errors
     ///
-    /// When the connection breaks.
+    /// If the connection fails.
     pub async fn readable(&self) -> io::Result<()> {
         match &self.way {
             Way::Plain(reader) => reader.readable().await,
@@ -224,7 +224,7 @@ impl ReadHalf {
     }
 }
 
-/// Hands a call on to whichever way it is.
+/// Delegates a call to the plaintext or TLS variant.
 macro_rules! delegate {
     ($way:expr, $stream:ident => $call:expr) => {
         match $way {
@@ -240,7 +240,7 @@ macro_rules! delegate {
     };
 }
 
-/// `AsyncRead` for something that has a way and perhaps a quota.
+/// Implements `AsyncRead` for a type with a `Way` and an optional quota.
 macro_rules! read_through {
     ($type:ty) => {
         impl AsyncRead for $type {
@@ -267,7 +267,7 @@ macro_rules! read_through {
 read_through!(Stream);
 read_through!(ReadHalf);
 
-/// `AsyncWrite` for something that has a way at a place.
+/// Implements `AsyncWrite` by delegating to a `Way` field.
 macro_rules! write_through {
     ($type:ty, $place:tt) => {
         impl AsyncWrite for $type {

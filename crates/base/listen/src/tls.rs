@@ -20,7 +20,7 @@ use crate::{Stream, host_of};
 /// is reported only after two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A certificate that ends sooner is talked about, once a day.
+/// A certificate that expires within this time causes a daily warning.
 const SOON: Duration = Duration::from_secs(7 * 24 * 3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -37,7 +37,7 @@ pub enum Demand {
 /// The application protocol of a TLS connection, for ALPN.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Speech {
-    /// Something without a name.
+    /// No ALPN name.
     #[default]
     Other,
     /// HTTP/1.1.
@@ -65,11 +65,11 @@ struct Shared {
 }
 
 impl Tls {
-    /// Reads the certificates in a directory. Clients may have `ca.crt` alone.
+    /// Loads the certificates in a directory. Clients need only `ca.crt`.
     ///
     /// # Errors
     ///
-    /// When a file can't be read, or they don't fit together.
+    /// If a file cannot be read, or the files do not match.
     pub fn open(dir: &Path, demand: Demand) -> Result<Self, TlsError> {
         let certificates = Certificates::new(dir, &Files::read(dir)?)?;
         let shared = Arc::new(Shared {
@@ -98,8 +98,8 @@ impl Tls {
         Ok(tls)
     }
 
-    /// Requires the own certificate, and every renewal of it, to be usable by a cluster member
-    /// that its peers reach at `address` (`host:port`).
+    /// Requires this process's certificate, and every renewal of it, to be usable by a cluster
+    /// member that its peers reach at `address` (`host:port`).
     ///
     /// # Errors
     ///
@@ -127,7 +127,7 @@ impl Tls {
     }
 
     /// A host for clients to dial that passes their certificate check: the first of `preferred`
-    /// that the own certificate is valid for, or else one of its DNS names.
+    /// that this process's certificate is valid for, or else one of its DNS names.
     #[must_use]
     pub fn certified_host(&self, preferred: &[&str]) -> Option<String> {
         let certificates = self.certificates();
@@ -167,7 +167,7 @@ impl Tls {
         self.encrypt(stream, address).await
     }
 
-    /// As [`connect`](Self::connect), on a connection that is there.
+    /// As [`connect`](Self::connect), on an existing TCP connection.
     ///
     /// # Errors
     ///
@@ -184,7 +184,7 @@ impl Tls {
         Ok(Stream::encrypted(stream.into(), identity))
     }
 
-    /// Does the server's part on a new connection.
+    /// Performs the server-side handshake.
     pub(crate) async fn accept(&self, stream: TcpStream, speech: Speech) -> io::Result<Stream> {
         let certificates = self.certificates();
         let servers = certificates.server.as_ref();
@@ -203,13 +203,13 @@ impl Tls {
     }
 }
 
-/// What was noticed since the certificates were last in order.
+/// The problems seen since the certificates were last valid.
 #[derive(Debug, Default)]
 struct Doubts {
-    /// What was wrong at the last look.
+    /// The error of the last check.
     trouble: Option<String>,
     is_told: bool,
-    /// When it was last said that the certificate ends.
+    /// The time of the last expiry warning.
     reminded: Option<Instant>,
     has_ended: bool,
 }
@@ -259,7 +259,7 @@ impl Shared {
 }
 
 impl Doubts {
-    /// Says that the certificate ends in so many seconds, if that is soon, or has ended.
+    /// Logs a warning if the certificate expires soon or has expired. `left` is in seconds.
     fn remind(&mut self, dir: &Path, left: u64) {
         let has_just_ended = left == 0 && !self.has_ended;
         let is_reminded = self.reminded.is_some_and(|since| since.elapsed() < DAY);

@@ -54,7 +54,7 @@ pub struct Problem {
     pub is_severe: bool,
     /// The condition, in words.
     pub text: String,
-    /// The command that fixes it, or else tells more.
+    /// The command that fixes or diagnoses it.
     pub command: String,
 }
 

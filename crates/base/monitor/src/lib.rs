@@ -74,7 +74,7 @@ pub trait Service: Send + Sync + 'static {
     }
 }
 
-/// A reply that needs no waiting.
+/// An immediately ready reply.
 #[must_use]
 pub fn reply<'a, T: Send + 'a>(result: Result<T, Refusal>) -> Reply<'a, T> {
     Box::pin(ready(result))

@@ -12,7 +12,7 @@ const MESSAGE_BYTES_MAX: usize = 1_000;
 /// The latest first.
 static EVENTS: Mutex<VecDeque<Value>> = Mutex::new(VecDeque::new());
 
-/// Remembers an event of the log, and forgets the oldest one beyond the limit.
+/// Records a log event, and evicts the oldest one beyond the limit.
 pub fn record(level: &str, message: &str) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let message = &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)];
@@ -22,7 +22,7 @@ pub fn record(level: &str, message: &str) {
     events.truncate(EVENTS_MAX);
 }
 
-/// The remembered events, the latest first.
+/// The recorded events, newest first.
 #[must_use]
 pub fn recent() -> Value {
     EVENTS.lock().iter().cloned().collect()

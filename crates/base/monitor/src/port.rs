@@ -20,10 +20,11 @@ use tonic::transport::server::Connected as Identified;
 use crate::console::{COMMON_SCRIPT, STYLE};
 use crate::{Refusal, Request, Service, label};
 
-/// No inline script and no other origin: a key or value can never run as code.
+/// The content security policy. It forbids inline scripts and other origins, so a key or value can
+/// never run as code.
 const POLICY: &str = "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'";
 
-/// A bound HTTP port that does not answer yet.
+/// A bound HTTP port that is not serving yet.
 #[derive(Debug)]
 pub struct Port {
     listener: Listener,
@@ -61,14 +62,14 @@ impl Port {
         Self { listener, entrance }
     }
 
-    /// The address of its `/`.
+    /// The root URL.
     #[must_use]
     pub fn url(&self) -> String {
         let scheme = self.entrance.tls.as_ref().map_or("http", |_| "https");
         format!("{scheme}://{}/", self.listener.local_addr())
     }
 
-    /// Answers in the background.
+    /// Serves in the background.
     pub fn spawn(self, service: Arc<dyn Service>) -> Serving {
         let (stop, stopped) = oneshot::channel();
         let stopped = Box::pin(async {
@@ -79,7 +80,7 @@ impl Port {
         Serving { _stop: stop }
     }
 
-    /// Answers until `shutdown`, then finishes the requests in flight. A failure is logged.
+    /// Serves until `shutdown`, then finishes the requests in flight. A failure is logged.
     #[must_use]
     pub fn run(
         self,
@@ -184,7 +185,7 @@ async fn metrics(service: &dyn Service) -> Result<String, Refusal> {
     Ok(text.into_text())
 }
 
-/// The listener as `axum` wants it.
+/// Adapts the listener to `axum`.
 struct Incoming<Io>(Arrivals, Box<dyn Fn(Stream) -> Io + Send>);
 
 impl<Io> axum::serve::Listener for Incoming<Io>

@@ -1,4 +1,4 @@
-//! A request, and the ways to refuse it.
+//! HTTP requests and error responses.
 
 use core::fmt::Display;
 use std::net::IpAddr;
@@ -31,7 +31,7 @@ impl Request {
         credentials.map(HeaderValue::as_bytes)
     }
 
-    /// The host under which the client knows this process.
+    /// The host name that the client used for this process.
     #[must_use]
     pub fn host(&self) -> Option<&str> {
         let host = self.headers.get(header::HOST)?.to_str().ok()?;

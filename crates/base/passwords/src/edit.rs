@@ -169,7 +169,7 @@ async fn apply(
     })
 }
 
-/// A SHA-256 as Redis writes it.
+/// Parses a SHA-256 digest in Redis's hexadecimal form.
 fn digest_of_hex(text: &[u8]) -> Option<Digest> {
     let mut digest = [0; 32];
     if text.len() != 2 * digest.len() {
@@ -186,7 +186,7 @@ fn digest_of_hex(text: &[u8]) -> Option<Digest> {
     Some(digest)
 }
 
-/// A rule for an error: without the password that may be in it.
+/// Formats a rule for an error message, with any password redacted.
 fn shown_rule(rule: &[u8]) -> Box<str> {
     match rule {
         [sign @ (b'>' | b'<' | b'#' | b'!'), ..] => {

@@ -66,7 +66,7 @@ pub struct Passwords {
 #[derive(Debug)]
 enum Job {
     Hash(Digest, oneshot::Sender<String>),
-    /// Which of the hashes fits. Without any, it takes as long as with one.
+    /// Finds the matching hash. With no hashes, it takes as long as with one.
     Check(Check),
 }
 
@@ -284,7 +284,7 @@ impl Passwords {
         }
     }
 
-    /// Hashes a password, which takes long, unless it is known.
+    /// Finds the hash that a password matches. Slow unless the result is cached.
     fn search(&self, digest: &Digest, hashes: &[Arc<str>], memory: &mut Memory) -> Option<usize> {
         // Another client may have sent the same password while this one waited.
         if let Some(known) = self.proofs.find(digest, hashes) {

@@ -14,18 +14,18 @@ use ring::hmac;
 
 use crate::pool::sha256;
 
-/// Passwords that are remembered.
+/// The maximum number of cache entries.
 const KNOWN_MAX: usize = 65_536;
 
-/// So many are told at once; the newest, if there are more.
+/// The maximum number of entries sent at once. The newest are preferred.
 const TOLD_MAX: usize = 16_384;
 
-/// Bytes of one as it is told.
+/// The size of an encoded entry.
 const PROOF_BYTES: usize = 24;
 
-/// Which hash.
+/// Identifies a hash.
 type Id = [u8; 8];
-/// Which password fits it.
+/// Identifies the password that matches it.
 type Mark = [u8; 16];
 
 /// The process's cache of verified passwords.
@@ -35,11 +35,11 @@ pub struct Proofs(Mutex<Known>);
 #[derive(Debug)]
 struct Known {
     by_hash: Option<HashMap<Id, Proof>>,
-    /// By their numbers, so that the oldest is first.
+    /// The entries by sequence number, oldest first.
     order: BTreeMap<u64, Id>,
-    /// How many there ever were.
+    /// The number of entries ever added.
     count: u64,
-    /// Found here, and not told yet.
+    /// Entries verified locally and not yet sent to other nodes.
     news: Vec<Id>,
 }
 
@@ -67,7 +67,7 @@ impl Proofs {
         &SHARED
     }
 
-    /// The first of these hashes that a password is known to fit.
+    /// The first of these hashes that a password is known to match.
     pub(crate) fn find(&self, digest: &Digest, hashes: &[Arc<str>]) -> Option<usize> {
         hashes.iter().position(|hash| {
             let known = self.0.lock().get(id_of(hash));
@@ -75,7 +75,7 @@ impl Proofs {
         })
     }
 
-    /// A password fits a hash.
+    /// Records that a password matches a hash.
     pub(crate) fn add(&self, digest: &Digest, hash: &str) {
         let id = id_of(hash);
         let mut known = self.0.lock();

@@ -4,11 +4,11 @@
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct UnbalancedQuotes;
 
-/// Splits `line` into words as `redis-cli` and the server do, appends their bytes to
-/// `words`, and calls `word(start, end)` with the place of each.
+/// Splits `line` into words as `redis-cli` and the server do, appends their bytes to `words`, and
+/// calls `word(start, end)` with the range of each.
 ///
-/// In double quotes a backslash introduces `\xHH`, `\n`, `\r`, `\t`, `\b`, `\a` or stands
-/// for the character after it; in single quotes only `\'` is special.
+/// In double quotes a backslash introduces `\xHH`, `\n`, `\r`, `\t`, `\b`, `\a` or escapes the next
+/// character; in single quotes only `\'` is special.
 pub(crate) fn split(
     line: &[u8],
     words: &mut Vec<u8>,

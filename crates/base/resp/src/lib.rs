@@ -1,8 +1,8 @@
-//! The Redis serialization protocol, versions 2 and 3: decoder and encoder; no IO.
+//! A sans-I/O decoder and encoder for the Redis serialization protocol, versions 2 and 3.
 //!
-//! A server holds one [`Decoder`] and one read buffer per connection. It asks the decoder
-//! for requests until there is none left, and writes the replies with an [`Encoder`] into
-//! one output buffer, so that a pipeline of any length costs one read and one write:
+//! A server holds one [`Decoder`] and one read buffer per connection. It decodes requests until
+//! none is left, and writes the replies with an [`Encoder`] into one output buffer, so that a
+//! pipeline of any length costs one read and one write:
 //!
 //! ```text
 //! loop {
@@ -17,20 +17,18 @@
 //!
 //! # Guarantees
 //!
-//! * Arguments are slices of the input: a request is decoded without copying or allocating,
-//!   except for inline requests, whose quotes must be resolved.
-//! * Decoding is incremental: a request that arrives in a thousand pieces is scanned once,
-//!   not a thousand times.
-//! * Everything that a peer can make large has a limit in [`Limits`]. A larger request gets an
-//!   error, and the connection continues: its bytes are skipped as they arrive, see
-//!   [`Decoder::refused`].
-//! * No byte sequence makes it panic. Errors are what Redis answers to the same bytes,
-//!   word for word; after one, the connection can only be closed.
+//! * Arguments are slices of the input: a request is decoded without copying or allocating, except
+//!   for inline requests, whose quotes must be resolved.
+//! * Decoding is incremental: a request is scanned once, however many pieces it arrives in.
+//! * Every size that a peer controls has a limit in [`Limits`]. A larger request gets an error, and
+//!   the connection continues: its bytes are skipped as they arrive, see [`Decoder::refused`].
+//! * No input causes a panic. Protocol errors match Redis's replies to the same bytes verbatim;
+//!   after one, the connection must be closed.
 //!
-//! # It is not
+//! # Non-goals
 //!
-//! * a client: [`ValueDecoder`] only decodes replies, and knows nothing of pipelines or reconnects;
-//! * a table of commands: it doesn't know what `GET` is.
+//! * It is not a client: [`ValueDecoder`] only decodes replies, without pipelining or reconnects.
+//! * It has no command table: it does not know what `GET` is.
 
 pub mod fuzz;
 

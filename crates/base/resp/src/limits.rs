@@ -1,9 +1,9 @@
 //! The limits on what a peer can make the decoder buffer.
 
-/// Bounds of one request.
+/// The size limits of one request.
 ///
-/// The defaults are Redis's, except for the size of an argument and of a whole request:
-/// Redis allows 512 MiB and 1 GiB there.
+/// The defaults are Redis's, except for the size of an argument and of a whole request: Redis
+/// allows 512 MiB and 1 GiB there.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Limits {
     /// Bytes of one argument.

@@ -1,10 +1,9 @@
-//! Numbers as the protocol writes them.
+//! Parsing and formatting of numbers in the protocol.
 
-/// Reads a decimal number as strictly as Redis: no sign but `-`, no leading zero, no
-/// spaces, nothing that doesn't fit.
+/// Parses a decimal integer as strictly as Redis: no sign but `-`, no leading zero, no spaces, no
+/// overflow.
 ///
-/// Strict, because what is read must print as the same bytes: only then may a value be
-/// kept as a number.
+/// The result must format as the same bytes: only then may a value be stored as a number.
 #[must_use]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
@@ -33,7 +32,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Room for the digits of any `u64`.
+/// The maximum number of digits of a `u64`.
 pub const U64_DIGITS_MAX: usize = 20;
 
 /// Writes `number` in decimal at the end of `buffer` and returns the written part.

@@ -8,23 +8,23 @@ use crate::value::Value;
 /// The buffer in which [`Encoder::bulks`] collects strings.
 const STAGED_BYTES: usize = 1_024;
 
-/// The most framing of a string of less than 100 bytes.
+/// The maximum framing overhead of a string shorter than 100 bytes.
 const SHORT_FRAMING_BYTES: usize = 7;
 
 /// The version of the protocol that a client asked for with `HELLO`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Protocol {
-    /// The protocol that every client supports.
+    /// RESP2, which every client supports.
     #[default]
     Resp2,
-    /// With maps, sets, doubles, booleans, nulls and pushes of their own.
+    /// RESP3, which adds maps, sets, doubles, booleans, nulls and pushes.
     Resp3,
 }
 
-/// Writes replies at the end of a buffer.
+/// Appends replies to a buffer.
 ///
-/// Types that the second version lacks are written as what Redis writes there: a map as an
-/// array of twice the length, a boolean as 0 or 1, and so on.
+/// In RESP2, RESP3 types are downgraded as Redis does: a map to an array of twice the length, a
+/// boolean to 0 or 1, and so on.
 #[derive(Debug)]
 pub struct Encoder<'a> {
     out: &'a mut BytesMut,
@@ -39,13 +39,13 @@ impl<'a> Encoder<'a> {
         Self { out, protocol }
     }
 
-    /// The version that is written.
+    /// The protocol version in use.
     #[must_use]
     pub const fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// Writes another version from now on.
+    /// Switches the protocol version.
     pub const fn switch(&mut self, protocol: Protocol) {
         self.protocol = protocol;
     }
@@ -67,7 +67,7 @@ impl<'a> Encoder<'a> {
         self.out.truncate(len);
     }
 
-    /// Bytes that are encoded already.
+    /// Pre-encoded bytes.
     #[inline]
     pub fn raw(&mut self, encoded: &[u8]) {
         self.out.extend_from_slice(encoded);
@@ -79,7 +79,7 @@ impl<'a> Encoder<'a> {
         self.raw(b"+OK\r\n");
     }
 
-    /// A short text; line ends in it become spaces.
+    /// A simple string. Line breaks in it become spaces.
     pub fn simple(&mut self, text: &str) {
         self.line(b'+', text.as_bytes());
     }
@@ -89,7 +89,7 @@ impl<'a> Encoder<'a> {
         self.line(b'-', text.as_bytes());
     }
 
-    /// A number.
+    /// An integer.
     #[inline]
     pub fn integer(&mut self, number: i64) {
         if number < 0 {
@@ -99,13 +99,13 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A count, which must not exceed what a client's number holds.
+    /// A count, which must fit a RESP integer.
     #[inline]
     pub fn count(&mut self, count: usize) {
         self.header(b":", count as u64);
     }
 
-    /// Bytes.
+    /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len() + U64_DIGITS_MAX + 5);
@@ -140,7 +140,7 @@ impl<'a> Encoder<'a> {
         self.raw(&staged[..end]);
     }
 
-    /// Bytes, or nothing.
+    /// A bulk string, or a null.
     #[inline]
     pub fn optional_bulk(&mut self, bytes: Option<&[u8]>) {
         match bytes {
@@ -196,7 +196,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Yes or no.
+    /// A boolean.
     pub fn boolean(&mut self, value: bool) {
         match (self.protocol, value) {
             (Protocol::Resp2, _) => self.integer(i64::from(value)),
@@ -221,7 +221,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A whole number of any size, in decimal.
+    /// An arbitrary-precision integer, in decimal.
     pub fn big_number(&mut self, digits: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(digits.as_bytes()),
@@ -229,7 +229,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Text that is shown to people as it is; `format` is `txt` or `mkd`.
+    /// A verbatim string; `format` is `txt` or `mkd`.
     pub fn verbatim(&mut self, format: [u8; 3], text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
@@ -243,7 +243,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A whole value, depth first without recursion: values come from outside in tests.
+    /// A complete value. It does not recurse, because tests pass in untrusted values.
     pub fn value(&mut self, value: &Value) {
         let mut rest = vec![value];
         while let Some(value) = rest.pop() {
@@ -284,7 +284,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A type byte, a line of text, a line end.
+    /// Writes a type byte, a line of text and CRLF.
     fn line(&mut self, kind: u8, text: &[u8]) {
         self.out.reserve(text.len() + 3);
         self.raw(&[kind]);
@@ -298,7 +298,7 @@ impl<'a> Encoder<'a> {
         self.raw(b"\r\n");
     }
 
-    /// A type, a number, a line end.
+    /// Writes a type, a number and CRLF.
     #[inline]
     fn header(&mut self, kind: &[u8], number: u64) {
         if let ([kind], Ok(digit @ ..10)) = (kind, u8::try_from(number)) {

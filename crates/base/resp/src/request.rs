@@ -9,25 +9,25 @@ use crate::inline;
 use crate::limits::Limits;
 use crate::number::parse_i64;
 
-/// Why a connection must be closed. Prints what Redis answers before it closes.
+/// An error after which the connection must be closed. It displays as Redis's error reply.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ProtocolError {
     /// The number after `*` can't be read or is too large.
     #[error("Protocol error: invalid multibulk length")]
     InvalidMultibulkLength,
-    /// The line with the number of arguments does not end.
+    /// The line with the number of arguments is too long.
     #[error("Protocol error: too big mbulk count string")]
     MultibulkLineTooLong,
     /// The number after `$` can't be read or is too large.
     #[error("Protocol error: invalid bulk length")]
     InvalidBulkLength,
-    /// The line with the length of an argument does not end.
+    /// The line with the length of an argument is too long.
     #[error("Protocol error: too big bulk count string")]
     BulkLineTooLong,
-    /// An argument begins with something else than `$`.
+    /// An argument does not begin with `$`.
     #[error("Protocol error: expected '$', got '{}'", Shown(*.0))]
     ExpectedDollar(u8),
-    /// An inline request does not end.
+    /// An inline request is too long.
     #[error("Protocol error: too big inline request")]
     InlineTooLong,
     /// Quotes of an inline request don't match.
@@ -38,7 +38,7 @@ pub enum ProtocolError {
     RequestTooLarge,
 }
 
-/// Why a request was passed over. What follows it is read as if it had not been there.
+/// Why a request was skipped. Decoding continues with the next one.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum Refused {
     /// An argument is too large.
@@ -49,7 +49,7 @@ pub enum Refused {
         /// The limit.
         bytes_max: usize,
     },
-    /// The arguments together are.
+    /// The arguments are too large in total.
     #[error("the request exceeds the limit of {bytes_max} bytes; split it")]
     Request {
         /// The limit.
@@ -70,31 +70,31 @@ impl fmt::Display for Shown {
     }
 }
 
-/// The place of an argument.
+/// The byte range of an argument.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     start: usize,
     end: usize,
 }
 
-/// Spans that are kept for the next request; more are given back.
+/// The capacity for argument ranges that is retained between requests.
 const SPANS_KEPT: usize = 1_024;
 /// Bytes of resolved inline words that are kept for the next request.
 const SCRATCH_BYTES_KEPT: usize = 4_096;
 
-/// Finds requests in the bytes that a client sent.
+/// An incremental decoder of a client's requests.
 ///
-/// The caller keeps the bytes. It passes everything that follows the last request that it got,
-/// and must not change bytes that were passed before: the decoder remembers how far it
-/// looked. After an error only closing the connection makes sense.
+/// The caller owns the buffer. It passes everything after the last decoded request, and must not
+/// change bytes that it passed before: the decoder remembers its position. After an error, the
+/// connection must be closed.
 ///
 /// A request over a limit is returned as a series of empty ones, so that it need not be buffered.
 /// After the last of them, [`refused`](Self::refused) gives the reason.
 #[derive(Debug)]
 pub struct Decoder {
     limits: Limits,
-    /// How far the current request was looked at. Invariant: at most the length of every
-    /// later input, until the request is complete.
+    /// The scan position in the current request. Invariant: at most the length of every later
+    /// input, until the request is complete.
     position: usize,
     /// Arguments of the current request that are still to come. Zero: between requests.
     missing: usize,
@@ -110,18 +110,18 @@ pub struct Decoder {
     refused: Option<Refused>,
 }
 
-/// A request that is passed over as it arrives.
+/// An oversized request that is discarded as it arrives.
 #[derive(Debug)]
 struct Excess {
     why: Refused,
-    /// Bytes of the current argument that are still to come. Zero: the next one's length is.
+    /// The remaining bytes of the current argument. Zero: the next argument's length line follows.
     rest: usize,
     /// Bytes of the request up to the end of the current argument.
     bytes: usize,
 }
 
 impl Excess {
-    /// Notes that an argument follows.
+    /// Accounts for the next argument.
     fn expect(&mut self, bytes: usize, limits: &Limits) -> Result<(), ProtocolError> {
         self.rest = bytes + CRLF;
         self.bytes += self.rest;
@@ -132,10 +132,10 @@ impl Excess {
     }
 }
 
-/// What became of an argument.
+/// The result of reading an argument.
 enum Taken {
     Whole,
-    /// Its end has not arrived.
+    /// It is incomplete.
     Part,
     /// It makes the request too large.
     TooMuch,
@@ -157,13 +157,13 @@ impl Decoder {
         }
     }
 
-    /// Finds the request that `input` begins with; `None` if its end has not arrived.
+    /// Decodes the request at the start of `input`; `None` if it is incomplete.
     ///
-    /// A request without arguments is an empty line (or `*0`), which Redis skips in silence.
+    /// A request without arguments is an empty line (or `*0`), which Redis silently skips.
     ///
     /// # Errors
     ///
-    /// When the bytes are no request, or one over a limit: answer with the error, and close.
+    /// If the input is malformed or exceeds a limit. Reply with the error, then close.
     #[inline]
     pub fn decode<'a>(&'a mut self, input: &'a [u8]) -> Result<Option<Request<'a>>, ProtocolError> {
         if self.missing == 0 {
@@ -195,7 +195,7 @@ impl Decoder {
         }))
     }
 
-    /// Begins to pass over a request that the argument at `position` makes too large.
+    /// Starts skipping a request that the argument at `position` makes too large.
     #[cold]
     fn refuse<'a>(&'a mut self, input: &'a [u8]) -> Result<Option<Request<'a>>, ProtocolError> {
         let bytes = self.bulk_bytes.take().unwrap_or(0);
@@ -226,7 +226,7 @@ impl Decoder {
         self.pass_over(input, at)
     }
 
-    /// Takes what has arrived of a request that is too large, from `at`. It doesn't come back.
+    /// Consumes and discards the available bytes of an oversized request, starting at `at`.
     #[cold]
     fn pass_over<'a>(
         &'a mut self,
@@ -276,13 +276,13 @@ impl Decoder {
         self.refused = None;
     }
 
-    /// Why the request that ended last was refused; once. Ask after each empty one.
+    /// Takes the reason why the last request was refused. Call it after each empty request.
     #[inline]
     pub const fn refused(&mut self) -> Option<Refused> {
         self.refused.take()
     }
 
-    /// Whether the end of a request that is too large is still to come.
+    /// Whether an oversized request is still being skipped.
     pub(crate) const fn is_passing_over(&self) -> bool {
         self.excess.is_some()
     }
@@ -298,7 +298,7 @@ impl Decoder {
         })
     }
 
-    /// Gives back memory that a large request needed. For connections that become idle.
+    /// Releases the memory that a large request needed. Call it when a connection becomes idle.
     pub fn shrink(&mut self) {
         if self.missing == 0 {
             self.spans.clear();
@@ -388,7 +388,7 @@ impl Decoder {
         Ok(Some(bytes))
     }
 
-    /// Reads the line at `at`, whose first byte is a type, in full generality.
+    /// The slow path: reads the line at `at`, whose first byte is a type.
     #[cold]
     fn long_number(
         &self,
@@ -410,7 +410,7 @@ impl Decoder {
         }
     }
 
-    /// Reads a line of words.
+    /// Decodes an inline request.
     #[cold]
     fn decode_inline<'a>(
         &'a mut self,
@@ -443,7 +443,7 @@ impl Decoder {
     }
 }
 
-/// Bytes of a line end.
+/// The length of a line terminator.
 const CRLF: usize = 2;
 
 /// A line that announces a length.
@@ -517,7 +517,7 @@ impl<'a> Request<'a> {
         Some(&self.source[span.start..span.end])
     }
 
-    /// The same without its first arguments.
+    /// The same request without its first arguments.
     #[must_use]
     pub fn skip(&self, arguments: usize) -> Self {
         Self {

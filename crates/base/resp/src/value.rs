@@ -26,19 +26,19 @@ pub fn encode_request<A: AsRef<[u8]>>(out: &mut BytesMut, arguments: &[A]) {
 pub enum Value {
     /// A null.
     Null,
-    /// A short text.
+    /// A simple string.
     Simple(Bytes),
     /// An error; the first word is its code.
     Error(Bytes),
-    /// A number.
+    /// An integer.
     Integer(i64),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Bytes),
     /// A floating-point number.
     Double(f64),
-    /// Yes or no.
+    /// A boolean.
     Boolean(bool),
-    /// A whole number of any size, in decimal.
+    /// An arbitrary-precision integer, in decimal.
     BigNumber(Bytes),
     /// Human-readable text.
     Verbatim {
@@ -47,17 +47,17 @@ pub enum Value {
         /// The text.
         text: Bytes,
     },
-    /// Values in order.
+    /// An array.
     Array(Vec<Self>),
-    /// Values without order.
+    /// An unordered set.
     Set(Vec<Self>),
-    /// A message that answers nothing.
+    /// An out-of-band push message.
     Push(Vec<Self>),
-    /// Keys and values.
+    /// A map of key-value pairs.
     Map(Vec<(Self, Self)>),
 }
 
-/// Bytes that are no reply.
+/// An invalid reply.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ValueError {
     /// No type begins with this byte.
@@ -71,15 +71,15 @@ pub enum ValueError {
     TooLarge(&'static str),
 }
 
-/// Bytes of a string in a reply.
+/// The maximum length of a string in a reply.
 const STRING_BYTES_MAX: usize = 512 << 20;
-/// Values in an aggregate.
+/// The maximum number of values in an aggregate.
 const ELEMENTS_MAX: usize = 1 << 24;
-/// Aggregates in each other.
+/// The maximum nesting depth of aggregates.
 const DEPTH_MAX: usize = 32;
-/// Bytes of a line.
+/// The maximum length of a line.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// Room that the head of an aggregate may reserve before its values have arrived.
+/// The maximum capacity that is preallocated from an aggregate's header.
 const RESERVED_MAX: usize = 1_024;
 
 /// What kind of aggregate is being collected.
@@ -107,7 +107,7 @@ enum Step {
     Open(Kind, usize),
 }
 
-/// Reads replies out of a buffer, taking what it read.
+/// Decodes and consumes replies from a buffer.
 #[derive(Debug, Default)]
 pub struct ValueDecoder {
     stack: Vec<Partial>,
@@ -120,11 +120,11 @@ impl ValueDecoder {
         Self::default()
     }
 
-    /// Takes the next reply out of `input`; `None` if its end has not arrived.
+    /// Takes the next reply out of `input`; `None` if it is incomplete.
     ///
     /// # Errors
     ///
-    /// When the bytes are no reply. The connection can only be closed then.
+    /// If the input is not a valid reply. The connection must then be closed.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Value>, ValueError> {
         while let Some(step) = take_step(input)? {
             let mut value = match step {
@@ -165,7 +165,7 @@ impl ValueDecoder {
         Ok(None)
     }
 
-    /// Ends the innermost aggregate. Nothing remains of an attribute.
+    /// Completes the innermost aggregate. Attributes are discarded.
     fn close(&mut self) -> Option<Value> {
         let top = self.stack.pop()?;
         Some(match top.kind {
@@ -185,7 +185,7 @@ impl ValueDecoder {
     }
 }
 
-/// Takes a leaf or the head of an aggregate; `None` if it has not arrived in full.
+/// Consumes a scalar or an aggregate's header; `None` if it is incomplete.
 fn take_step(input: &mut BytesMut) -> Result<Option<Step>, ValueError> {
     let Some(&kind) = input.first() else {
         return Ok(None);
@@ -229,7 +229,7 @@ fn take_step(input: &mut BytesMut) -> Result<Option<Step>, ValueError> {
     Ok(Some(Step::Leaf(leaf)))
 }
 
-/// The head of an aggregate; -1 is the null of the second version.
+/// Parses an aggregate's header. A length of -1 is the RESP2 null.
 fn open(kind: u8, line: &[u8]) -> Result<Step, ValueError> {
     if kind == b'*' && line == b"-1" {
         return Ok(Step::Leaf(Value::Null));
@@ -249,7 +249,7 @@ fn open(kind: u8, line: &[u8]) -> Result<Step, ValueError> {
     })
 }
 
-/// A string with a length, whose head ends at `end`.
+/// Consumes a length-prefixed string whose header ends at `end`.
 fn take_string(input: &mut BytesMut, kind: u8, end: usize) -> Result<Option<Step>, ValueError> {
     let line = &input[1..end];
     if kind == b'$' && line == b"-1" {

@@ -7,14 +7,14 @@ use stdx::Instant;
 /// Parts per million of a second.
 const MILLION: i128 = 1_000_000;
 
-/// One node's monotonic clock: runs a little fast or slow, may leap forwards.
+/// One node's monotonic clock, which may drift and jump forwards.
 ///
-/// It never runs backwards: a monotonic clock doesn't, and cores may rely on it.
+/// It never runs backwards, and cores may rely on that.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeClock {
     /// The world's time when the rate was last set.
     world_base: Instant,
-    /// What this clock showed then.
+    /// This clock's reading at that time.
     local_base: Instant,
     /// How much faster than the world's clock it runs; negative is slower.
     drift_ppm: i32,
@@ -49,8 +49,7 @@ impl NodeClock {
         self.local_base.after(Duration::from_nanos(local))
     }
 
-    /// The first moment of the world's time at which the clock shows at least `local`;
-    /// never before `now`.
+    /// The earliest world time at which the clock reads at least `local`; never before `now`.
     #[must_use]
     pub fn world(&self, local: Instant, now: Instant) -> Instant {
         let wanted = i128::from(local.since(self.local_base).as_nanos_u64());
@@ -65,19 +64,19 @@ impl NodeClock {
         world.max(now)
     }
 
-    /// Leaps forwards.
+    /// Jumps forwards.
     pub fn jump(&mut self, now: Instant, by: Duration) {
         self.local_base = self.local(now).after(by);
         self.world_base = now;
     }
 
-    /// Runs at another speed from `now` on.
+    /// Changes the drift from `now` on.
     pub fn set_drift(&mut self, now: Instant, drift_ppm: i32) {
         *self = Self::new(now, self.local(now), drift_ppm);
     }
 }
 
-/// Nanoseconds of a span that came from a `u64` of nanoseconds.
+/// Converts a duration back to the `u64` of nanoseconds that it came from.
 trait NanosU64 {
     fn as_nanos_u64(&self) -> u64;
 }

@@ -10,21 +10,20 @@ use crate::network::exponential;
 /// The behaviour of a simulated disk.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskOptions {
-    /// The shortest time a sync takes.
+    /// The minimum sync latency.
     pub sync_min: Duration,
-    /// The mean of what a sync takes on top.
+    /// The mean additional sync latency.
     pub sync_mean: Duration,
-    /// Crashes in a thousand that lose the cache of the machine (power loss) rather than
-    /// only the process.
+    /// The share of crashes, per thousand, that are power losses and so lose the page cache.
     pub power_loss_per_mille: u64,
     /// Whether a write that a power loss interrupts may be partly persisted.
     pub torn_writes: bool,
-    /// Bytes that fit.
+    /// The capacity in bytes.
     pub capacity_bytes: u64,
 }
 
 impl DiskOptions {
-    /// A quick disk whose machine loses power at every crash.
+    /// A fast disk on which every crash is a power loss.
     pub const QUICK: Self = Self {
         sync_min: Duration::from_micros(100),
         sync_mean: Duration::from_micros(300),
@@ -34,17 +33,17 @@ impl DiskOptions {
     };
 }
 
-/// Names a sync whose end is awaited. Syncs end in the order in which they began.
+/// Identifies a sync in flight. Syncs complete in the order in which they began.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct SyncId(u64);
 
-/// Why a disk refused.
+/// A disk error.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum DiskError {
     /// No space left.
     Full,
-    /// The sync failed. What it covered is still read, and never becomes durable unless it is
-    /// written again: the operating system takes it for written.
+    /// The sync failed. Its data is still readable, but never becomes durable unless it is
+    /// rewritten: the operating system considers the pages clean.
     SyncFailed,
 }
 
@@ -81,7 +80,8 @@ struct File {
     live: Vec<u8>,
     durable: Vec<u8>,
     pending: VecDeque<(u64, Pending)>,
-    /// It was last changed as a whole: a process that dies leaves no mixture in the cache.
+    /// The last change was an atomic replacement, so a process crash leaves no mix of old and new
+    /// data in the cache.
     replaced: bool,
 }
 
@@ -123,7 +123,7 @@ impl Disk {
         self.options = options;
     }
 
-    /// Adds bytes at the end of a file and says at which offset.
+    /// Appends bytes to a file and returns their offset.
     ///
     /// # Errors
     ///
@@ -174,7 +174,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Cuts a file's end off.
+    /// Truncates a file.
     pub fn truncate(&mut self, name: &str, len: u64) {
         let number = self.next_write();
         let file = self.file(name);
@@ -182,8 +182,8 @@ impl Disk {
         file.pending.push_back((number, Pending::Truncate { len }));
     }
 
-    /// Deletes a file's bytes before `offset`, at once and for good: the worst case for a
-    /// caller that deletes before what replaces it is durable. Offsets stay what they were.
+    /// Deletes a file's bytes before `offset`, immediately and durably: the worst case for a caller
+    /// that deletes data before its replacement is durable. Offsets are unchanged.
     pub fn trim_front(&mut self, name: &str, offset: u64) {
         let file = self.file(name);
         let count = to_usize(offset.saturating_sub(file.start));
@@ -208,13 +208,13 @@ impl Disk {
             .map_or(0, |file| file.start + file.live.len() as u64)
     }
 
-    /// Whether it takes nothing at the moment, whatever its capacity.
+    /// Whether all writes are currently refused, regardless of capacity.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.full
     }
 
-    /// Bytes that it would still take.
+    /// The free space in bytes.
     #[must_use]
     pub fn free_bytes(&self) -> u64 {
         if self.full {
@@ -249,7 +249,7 @@ impl Disk {
         (id, end)
     }
 
-    /// Ends a sync: what it covers is durable. A sync that a crash forgot is ignored.
+    /// Completes a sync, which makes its writes durable. A sync from before a crash is ignored.
     ///
     /// # Errors
     ///
@@ -331,12 +331,12 @@ impl Disk {
         }
     }
 
-    /// No sync ends before `until`.
+    /// Delays all syncs until `until`.
     pub fn stall(&mut self, until: Instant) {
         self.stalled_until = self.stalled_until.max(until);
     }
 
-    /// Whether every write is refused.
+    /// Sets whether every write is refused.
     pub const fn set_full(&mut self, full: bool) {
         self.full = full;
     }
@@ -346,14 +346,14 @@ impl Disk {
         self.fail_next_sync = true;
     }
 
-    /// Ends the disk's faults: room, no stall, no sync that is bound to fail.
+    /// Clears the injected faults: full disk, stall and pending sync failure.
     pub const fn heal(&mut self) {
         self.full = false;
         self.fail_next_sync = false;
         self.stalled_until = Instant::EPOCH;
     }
 
-    /// Takes every file away: a replaced machine.
+    /// Deletes all files, as if the machine were replaced.
     pub fn wipe(&mut self) {
         self.files.clear();
         self.syncs.clear();
@@ -391,7 +391,7 @@ impl File {
         }
     }
 
-    /// A write got through in part: its front, or its end after a hole of zeros.
+    /// Persists a torn write: either its prefix, or its suffix after a hole of zeros.
     fn settle_torn(&mut self, pending: Pending, prng: &mut Prng) {
         let Pending::Write { offset, mut bytes } = pending else {
             return;

@@ -35,20 +35,20 @@ pub struct Failure {
     pub arguments: String,
     /// The violated invariant.
     pub violation: Violation,
-    /// The world's time then.
+    /// The world's time at the failure.
     pub at: Instant,
     /// Hash of the trace until then.
     pub hash: u64,
     /// The options that were drawn.
     pub options: String,
-    /// The faults, all or what is left after shrinking.
+    /// The fault plan, possibly shrunk.
     pub plan: Plan,
     /// The end of the trace.
     pub trace: Vec<String>,
 }
 
 impl Failure {
-    /// The one command that shows the failure again.
+    /// The command that reproduces the failure.
     #[must_use]
     pub fn replay(&self) -> String {
         let Self {

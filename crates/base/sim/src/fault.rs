@@ -25,20 +25,20 @@ const DEGRADED: NetworkOptions = NetworkOptions {
 /// The target of a fault.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Who {
-    /// The machine with this number among those that exist then, counted round.
+    /// The machine at this index, modulo the number of machines at that time.
     Nth(u64),
-    /// The one that leads then; the first machine when none does.
+    /// The current leader, or the first machine if there is none.
     Leader,
 }
 
-/// Something that breaks. What lasts ends by itself after the step's `lasts`.
+/// A fault. One that has a duration ends after the step's `lasts`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
     /// The process dies; restarted after `lasts`.
     Crash(Who),
     /// Every process dies; restarted after `lasts`.
     CrashAll,
-    /// The process is stopped like by SIGSTOP.
+    /// The process is paused, as by SIGSTOP.
     Pause(Who),
     /// The node is partitioned from all others.
     Isolate(Who),
@@ -48,37 +48,37 @@ pub enum Fault {
     Deafen(Who),
     /// A partition into two sides, which the number's bits assign.
     Split(u64),
-    /// Two sides that meet in one node.
+    /// A partition into two sides that are connected only through one node.
     Bridge {
-        /// The node that hears both sides.
+        /// The node that is connected to both sides.
         bridge: Who,
-        /// Who is on which side.
+        /// A bitmask that assigns nodes to sides.
         sides: u64,
     },
     /// Messages are lost, duplicated and reordered much more than usual.
     BadWeather,
-    /// No sync ends while it lasts.
+    /// Syncs stall.
     DiskStall(Who),
-    /// No write succeeds while it lasts.
+    /// Writes fail.
     DiskFull(Who),
     /// The next sync fails.
     SyncFailure(Who),
-    /// A bit of the disk turns round; the system decides where, and whether it may.
+    /// A bit on the disk flips. The system under test decides where, and whether that is allowed.
     BitFlip(Who, u64),
-    /// The clock leaps forwards by `lasts`.
+    /// The clock jumps forwards by `lasts`.
     ClockJump(Who),
     /// A system-specific fault: its kind, and a random number.
     System(u8, u64),
 }
 
-/// One line of a plan.
+/// One step of a plan.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PlanStep {
-    /// When, since the start.
+    /// The time since the start of the run.
     pub at: Duration,
     /// The fault.
     pub fault: Fault,
-    /// For how long.
+    /// The fault's duration.
     pub lasts: Duration,
 }
 
@@ -96,13 +96,13 @@ pub enum FaultEnd {
     Restart(NodeId),
     /// Start every process that is down.
     RestartAll,
-    /// Continue the process.
+    /// Resume the process.
     Resume(NodeId),
     /// Heals all links.
     Heal,
-    /// The usual weather.
+    /// Restore the normal network options.
     FairWeather,
-    /// Room on the disk.
+    /// Make the disk writable again.
     Room(NodeId),
 }
 
@@ -149,7 +149,7 @@ const WORLD_KINDS: [(Kind, &str); 14] = [
 ];
 
 impl Weights {
-    /// Nothing breaks. `system` names the tested system's own kinds, numbered from 0.
+    /// Disables all faults. `system` names the tested system's own kinds, numbered from 0.
     ///
     /// # Panics
     ///
@@ -166,7 +166,7 @@ impl Weights {
         }
     }
 
-    /// Each kind on or off, then a weight from 1 to 8.
+    /// Randomly enables each kind, with a weight from 1 to 8.
     #[must_use]
     pub fn swarm(prng: &mut Prng, system: &[&'static str]) -> Self {
         let mut weights = Self::none(system);
@@ -190,8 +190,8 @@ impl Weights {
         self
     }
 
-    /// Adds a kind of the tested system's own, numbered after those it has. Draws of others
-    /// stay what they are while its weight is zero.
+    /// Adds a system-specific kind, numbered after the existing ones. While its weight is zero, it
+    /// does not affect the draws of other kinds.
     ///
     /// # Panics
     ///
@@ -387,7 +387,7 @@ pub fn begin<P: Process, T>(
     }
 }
 
-/// Ends a fault. Nodes that refuse to start stay down and are handed back.
+/// Ends a fault. Returns the nodes that refused to start, which stay down.
 pub fn end<P: Process, T>(world: &mut World<P, T>, end: FaultEnd) -> Vec<(NodeId, String)> {
     let mut refused = Vec::new();
     let mut start = |world: &mut World<P, T>, node: NodeId| {

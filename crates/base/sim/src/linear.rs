@@ -26,15 +26,15 @@ pub enum Operation {
     Get,
     /// Set the value.
     Put(Bytes),
-    /// Add to the end of the value; an absent one counts as empty.
+    /// Append to the value; an absent one counts as empty.
     Append(Bytes),
     /// Remove the value.
     Delete,
     /// Set the value if it is as expected (`None`: absent).
     CompareAndSet {
-        /// What it must be.
+        /// The expected value.
         expected: Option<Bytes>,
-        /// What it becomes.
+        /// The new value.
         value: Bytes,
     },
 }
@@ -42,13 +42,13 @@ pub enum Operation {
 /// The reply that a client got.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Outcome {
-    /// A write was done.
+    /// A write succeeded.
     Done,
-    /// A read found this.
+    /// A read returned this value.
     Found(Option<Bytes>),
-    /// A compare-and-set was refused, because the value was another.
+    /// A compare-and-set failed because the value differed.
     Refused,
-    /// No answer: it may have happened, may still happen, or never.
+    /// No reply: the operation may have taken effect, may do so later, or never.
     Unknown,
 }
 
@@ -97,7 +97,7 @@ pub fn quote(value: Option<&Bytes>) -> String {
     format!("{:?}", String::from_iter(letters))
 }
 
-/// One operation of a client: called, and returned or not.
+/// One operation of a client, with its invocation and its response, if any.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Call {
     /// The client, for the report.
@@ -108,7 +108,7 @@ pub struct Call {
     pub outcome: Outcome,
     /// When it was called, on a clock that all calls share.
     pub called: Instant,
-    /// When it returned; of no meaning if the outcome is unknown.
+    /// When it returned; meaningless if the outcome is unknown.
     pub returned: Instant,
 }
 
@@ -125,9 +125,10 @@ pub struct History {
 /// The result of a check.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// There is an order.
+    /// The history is linearizable.
     Linearizable,
-    /// There is none: the key, and the calls around the place where every order broke.
+    /// The history is not linearizable: the key, and the calls around the point where every order
+    /// fails.
     Violated {
         /// The key.
         key: Bytes,
@@ -138,7 +139,7 @@ pub enum Verdict {
     Undecided {
         /// The key.
         key: Bytes,
-        /// States that were looked at.
+        /// The number of states visited.
         states: u64,
     },
 }
@@ -213,7 +214,7 @@ impl History {
     }
 }
 
-/// The calls near the place where the longest order broke.
+/// Describes the calls near the point where the longest order failed.
 fn story(calls: &[Call], stuck: &[usize]) -> String {
     const CALLS_SHOWN: usize = 12;
     let mut text = String::new();

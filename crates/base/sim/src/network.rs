@@ -8,24 +8,24 @@ use stdx::{Instant, NodeId, Prng};
 /// The distribution of message delays.
 #[derive(Clone, Copy, Debug)]
 pub enum Delay {
-    /// Any span between the two, equally likely.
+    /// Uniformly distributed between `min` and `max`.
     Uniform {
         /// The shortest.
         min: Duration,
         /// The longest.
         max: Duration,
     },
-    /// `min`, and a tail with this mean on top (exponential, cut at 20 means).
+    /// `min` plus an exponentially distributed delay, capped at 20 times its mean.
     Tail {
         /// The shortest.
         min: Duration,
-        /// The mean of what comes on top.
+        /// The mean of the additional delay.
         mean: Duration,
     },
 }
 
-/// A share of the messages delayed for very long, so that they overtake nothing and are
-/// overtaken by everything: labrpc's "long reordering".
+/// Delays a share of the replies so long that later messages overtake them: labrpc's "long
+/// reordering".
 #[derive(Clone, Copy, Debug)]
 pub struct LongReorder {
     /// The affected replies, per thousand.
@@ -50,9 +50,9 @@ impl LongReorder {
 pub struct NetworkOptions {
     /// The usual delay.
     pub delay: Delay,
-    /// Messages in a thousand that vanish.
+    /// Lost messages, per thousand.
     pub loss_per_mille: u64,
-    /// Messages in a thousand that arrive twice.
+    /// Duplicated messages, per thousand.
     pub duplicate_per_mille: u64,
     /// Replies that take seconds.
     pub long_reorder: Option<LongReorder>,
@@ -63,7 +63,7 @@ pub struct NetworkOptions {
 }
 
 impl NetworkOptions {
-    /// A quick and faithful local network.
+    /// A fast, reliable local network.
     pub const RELIABLE: Self = Self {
         delay: Delay::Uniform {
             min: Duration::from_micros(200),
@@ -112,7 +112,7 @@ impl NetworkOptions {
 pub struct LinkCounters {
     /// Messages sent, lost ones too.
     pub messages: u64,
-    /// Of those, the ones that aren't replies.
+    /// Sent messages that are not replies.
     pub requests: u64,
     /// Bytes sent.
     pub bytes: u64,
@@ -139,20 +139,21 @@ pub struct Arrivals {
     pub second: Option<Instant>,
 }
 
-/// The links between nodes. It decides the fate of messages; the world carries them.
+/// The links between nodes. It decides loss, duplication and delay; the world delivers the
+/// messages.
 #[derive(Debug)]
 pub struct Network {
     options: NetworkOptions,
     prng: Prng,
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// What a way takes besides what is drawn; without an entry nothing.
+    /// The fixed delay of each link, added to the random one. Zero without an entry.
     distances: BTreeMap<(NodeId, NodeId), Duration>,
     last_arrival: BTreeMap<(NodeId, NodeId), Instant>,
     counters: BTreeMap<(NodeId, NodeId), LinkCounters>,
 }
 
 impl Network {
-    /// A whole network.
+    /// A fully connected network.
     #[must_use]
     pub const fn new(options: NetworkOptions, prng: Prng) -> Self {
         Self {
@@ -165,7 +166,7 @@ impl Network {
         }
     }
 
-    /// Changes what happens to messages from now on.
+    /// Changes the network's options from now on.
     pub const fn set_options(&mut self, options: NetworkOptions) {
         self.options = options;
     }
@@ -182,7 +183,7 @@ impl Network {
         self.options
     }
 
-    /// Decides the fate of a message and counts it.
+    /// Counts a message, and decides whether and when it arrives.
     pub fn send(
         &mut self,
         now: Instant,
@@ -233,7 +234,7 @@ impl Network {
         }
     }
 
-    /// Mends both directions between two nodes.
+    /// Heals both directions between two nodes.
     pub fn mend(&mut self, one: NodeId, other: NodeId) {
         self.cut.remove(&(one, other));
         self.cut.remove(&(other, one));
@@ -263,7 +264,7 @@ impl Network {
         }
     }
 
-    /// Mends everything.
+    /// Heals all links.
     pub fn heal(&mut self) {
         self.cut.clear();
     }
@@ -321,8 +322,8 @@ impl Network {
     }
 }
 
-/// An exponentially distributed span, by whole halvings and a linear rest: no floating
-/// point, whose library functions differ between platforms in the last bit.
+/// An exponentially distributed duration, computed from whole halvings and a linear remainder. It
+/// avoids floating point, whose library functions differ between platforms in the last bit.
 pub(crate) fn exponential(prng: &mut Prng, mean: Duration) -> Duration {
     let bits = prng.next_u64();
     let halvings = bits.trailing_zeros().min(20);

@@ -12,10 +12,10 @@ pub trait Message: Clone + core::fmt::Debug {
     fn bytes(&self) -> usize;
     /// A short name for the trace.
     fn label(&self) -> &'static str;
-    /// Whether it answers another one: not counted as a request, and what "long
-    /// reordering" holds back.
+    /// Whether it is a reply. Replies are not counted as requests, and are subject to long
+    /// reordering.
     fn is_reply(&self) -> bool;
-    /// Numbers that tell it from others of its kind, for the trace's hash.
+    /// Numbers that distinguish it from other messages of its kind, for the trace's hash.
     fn words(&self) -> [u64; 3];
     /// Its type as one word, then its fields, for a replay.
     fn describe(&self) -> String {
@@ -23,18 +23,18 @@ pub trait Message: Clone + core::fmt::Debug {
     }
 }
 
-/// A process of one node: a shell around a pure core that knows no world but this one.
+/// A node's process: a shell around a pure core, which interacts only with the simulated world.
 pub trait Process: Sized {
-    /// What it needs besides its disk to start.
+    /// Its startup configuration.
     type Config;
-    /// What it sends and receives.
+    /// The type of its messages.
     type Message: Message;
 
-    /// Starts on what the disk holds.
+    /// Starts the process from its disk.
     ///
     /// # Errors
     ///
-    /// A text, when it refuses to start (a corrupt file). It stays down.
+    /// A message, if it refuses to start (a corrupt file). It stays down.
     fn boot(
         config: &Self::Config,
         context: &mut Context<'_, Self::Message>,
@@ -46,16 +46,16 @@ pub trait Process: Sized {
         from: NodeId,
         message: Self::Message,
     );
-    /// The time that [`Process::timeout`] named has come.
+    /// The deadline from [`Process::timeout`] has passed.
     fn on_timeout(&mut self, context: &mut Context<'_, Self::Message>);
-    /// A sync that this process began has ended.
+    /// A sync that this process started has completed.
     fn on_synced(
         &mut self,
         context: &mut Context<'_, Self::Message>,
         sync: SyncId,
         result: Result<(), DiskError>,
     );
-    /// When it wants to be woken, on its own clock.
+    /// Its next timer deadline, on its own clock.
     fn timeout(&self) -> Option<Instant>;
     /// The node's name in a replay.
     fn name(id: NodeId, _config: &Self::Config) -> String {
@@ -100,14 +100,14 @@ impl<M> Context<'_, M> {
         self.world_now
     }
 
-    /// Begins to make durable what was written to the disk; [`Process::on_synced`] follows.
+    /// Starts syncing the disk; [`Process::on_synced`] reports the completion.
     pub fn sync(&mut self) -> SyncId {
         let (sync, end) = self.disk.begin_sync(self.world_now);
         self.syncs.push((sync, end));
         sync
     }
 
-    /// Ends this process as a crash does, when the handler has returned: a poisoned log.
+    /// Crashes this process after the handler returns, for example because its log is poisoned.
     pub fn abort(&mut self, reason: impl Into<String>) {
         self.abort.get_or_insert_with(|| reason.into());
     }

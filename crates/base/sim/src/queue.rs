@@ -59,7 +59,7 @@ impl<E> EventQueue<E> {
         self.heap.len()
     }
 
-    /// Whether nothing will ever happen again.
+    /// Whether no events are queued.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.heap.is_empty()

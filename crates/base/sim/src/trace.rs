@@ -7,9 +7,9 @@ use stdx::{Instant, NodeId};
 /// The amount of the trace that is kept.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Recording {
-    /// None: only the hash is computed, which costs next to nothing.
+    /// No lines: only the hash is computed, which is cheap.
     Off,
-    /// The last so many.
+    /// This many of the most recent lines.
     Last(usize),
 }
 

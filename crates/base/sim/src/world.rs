@@ -15,19 +15,19 @@ use crate::queue::EventQueue;
 use crate::replay::{Replay, Topic};
 use crate::trace::{Recording, Trace};
 
-/// Inputs that a paused process may have waiting; more are lost, as a socket's buffer
-/// loses them.
+/// The maximum number of inputs queued for a paused process. Further ones are dropped, as by a full
+/// socket buffer.
 const PAUSED_INPUTS_MAX: usize = 4_096;
 
-/// Timers of one node that may fire at one moment before the world calls it a loop.
+/// The number of timers that one node may fire at one instant before it counts as an infinite loop.
 const TIMERS_PER_MOMENT_MAX: u32 = 1_000;
 
 /// The options of a world.
 #[derive(Clone, Copy, Debug)]
 pub struct WorldOptions {
-    /// The network at first.
+    /// The initial network options.
     pub network: NetworkOptions,
-    /// Every node's disk at first.
+    /// The initial options of every node's disk.
     pub disk: DiskOptions,
     /// Largest drift of a node's clock, either way; each node draws its own.
     pub drift_ppm_max: u32,
@@ -40,7 +40,7 @@ pub struct WorldOptions {
 pub enum Step<T> {
     /// A node handled an input: its state may have changed.
     Node(NodeId),
-    /// A node stopped of its own accord, or refused to start.
+    /// A node stopped itself, or refused to start.
     Stopped(NodeId, String),
     /// A task of the harness fell due.
     Task(T),
@@ -53,7 +53,7 @@ pub enum Step<T> {
 pub enum Liveness {
     /// It runs.
     Up,
-    /// It is stopped like by SIGSTOP: inputs wait.
+    /// It is paused, as by SIGSTOP: inputs are queued.
     Paused,
     /// It doesn't run: inputs are lost.
     Down,
@@ -167,7 +167,7 @@ impl<P: Process, T> World<P, T> {
         );
     }
 
-    /// Starts a node's process on what its disk holds; nothing if it runs already.
+    /// Starts a node's process from its disk, unless it is already running.
     ///
     /// # Errors
     ///
@@ -239,7 +239,8 @@ impl<P: Process, T> World<P, T> {
         }
     }
 
-    /// Stops a node's process like SIGSTOP: its clock runs on, its inputs wait.
+    /// Pauses a node's process, as SIGSTOP does: its clock keeps running, and its inputs are
+    /// queued.
     pub fn pause(&mut self, id: NodeId) {
         if let Some(host) = self.hosts.get_mut(&id)
             && host.process.is_some()
@@ -250,7 +251,7 @@ impl<P: Process, T> World<P, T> {
         }
     }
 
-    /// Continues a paused process: it handles what waited, then its timer.
+    /// Resumes a paused process: it handles the queued inputs, then its timer.
     pub fn resume(&mut self, id: NodeId) {
         let Some(host) = self.hosts.get_mut(&id) else {
             return;
@@ -267,7 +268,7 @@ impl<P: Process, T> World<P, T> {
         self.arm(id);
     }
 
-    /// Lets a node's clock leap forwards.
+    /// Makes a node's clock jump forwards.
     pub fn jump_clock(&mut self, id: NodeId, by: Duration) {
         if let Some(host) = self.hosts.get_mut(&id) {
             host.clock.jump(self.now, by);
@@ -286,7 +287,7 @@ impl<P: Process, T> World<P, T> {
         self.queue.push(self.now.after(after), Event::Task(task));
     }
 
-    /// Lets a node's process handle an input of the harness; `None` unless it is up.
+    /// Passes an input from the harness to a node's process; `None` unless it is up.
     pub fn act<R>(
         &mut self,
         id: NodeId,
@@ -320,12 +321,12 @@ impl<P: Process, T> World<P, T> {
         Some(result)
     }
 
-    /// Lets the next event happen; `None` when there is none before `until`, and then the
-    /// world's time is `until`.
+    /// Runs the next event. If there is none before `until`, advances the time to `until` and
+    /// returns `None`.
     ///
     /// # Panics
     ///
-    /// When time would run backwards, or a process names a past timeout for ever.
+    /// If time would run backwards, or a process keeps returning an expired timeout.
     pub fn step(&mut self, until: Instant) -> Option<Step<T>> {
         self.record_cuts();
         if self.queue.next_at().is_none_or(|at| at > until) {
@@ -366,7 +367,7 @@ impl<P: Process, T> World<P, T> {
         self.hosts.get(&id).map(|host| host.clock.local(self.now))
     }
 
-    /// Every machine there is.
+    /// All machines.
     pub fn hosts(&self) -> impl Iterator<Item = NodeId> {
         self.hosts.keys().copied()
     }
@@ -404,13 +405,13 @@ impl<P: Process, T> World<P, T> {
         self.hosts.get_mut(&id).map(|host| &mut host.config)
     }
 
-    /// The network, to look at.
+    /// The network.
     #[must_use]
     pub const fn network(&self) -> &Network {
         &self.network
     }
 
-    /// The network, to change.
+    /// The network, mutably.
     pub const fn network_mut(&mut self) -> &mut Network {
         &mut self.network
     }
@@ -541,7 +542,7 @@ impl<P: Process, T> World<P, T> {
         self.crash(id);
     }
 
-    /// Carries out what a handler asked for.
+    /// Performs the actions that a handler requested.
     fn after_input(&mut self, id: NodeId) {
         let boot = self.hosts.get(&id).map_or(0, |host| host.boot);
         for (sync, end) in core::mem::take(&mut self.syncs) {
@@ -578,7 +579,7 @@ impl<P: Process, T> World<P, T> {
         }
     }
 
-    /// Makes sure that the world wakes a node no later than it wants.
+    /// Schedules a wake-up no later than the node's timeout.
     fn arm(&mut self, id: NodeId) {
         let Some(host) = self.hosts.get_mut(&id) else {
             return;

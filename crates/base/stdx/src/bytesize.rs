@@ -69,7 +69,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// A size that can't be read.
+/// An invalid size.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ParseByteSizeError {
     text: Box<str>,

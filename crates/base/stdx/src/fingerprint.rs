@@ -15,7 +15,7 @@ use core::fmt;
 pub struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// The print of these bytes.
+    /// The fingerprint of these bytes.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         let mut print = Self::default();
@@ -23,14 +23,14 @@ impl Fingerprint {
         print
     }
 
-    /// Adds what follows.
+    /// Appends bytes to the input.
     pub fn add(&mut self, bytes: &[u8]) {
         self.0 = bytes.iter().fold(self.0, |print, &byte| {
             (print ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
         });
     }
 
-    /// The print as a number.
+    /// The fingerprint as a number.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0

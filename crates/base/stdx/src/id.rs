@@ -15,7 +15,7 @@ macro_rules! id {
         $vis struct $name(u64);
 
         impl $name {
-            /// The zero of this kind of number.
+            /// The zero value.
             pub const ZERO: Self = Self(0);
 
             /// Wraps a plain number.
@@ -46,8 +46,8 @@ macro_rules! id {
 }
 
 id! {
-    /// A member of a cluster. Never zero for a real node. After the node's data was lost it
-    /// may be used again once the node was removed from the cluster.
+    /// The id of a cluster member. Never zero for a real node. After a node's data was lost, its id
+    /// may be reused once the node has been removed from the cluster.
     pub struct NodeId("n");
 }
 

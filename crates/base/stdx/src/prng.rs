@@ -86,7 +86,7 @@ impl Prng {
         range.start + self.below(range.end - range.start)
     }
 
-    /// A span between `range.start` and `range.end`, to the nanosecond.
+    /// A random duration in `range`, with nanosecond resolution.
     ///
     /// # Panics
     ///
@@ -97,7 +97,7 @@ impl Prng {
         Duration::from_nanos(self.range(nanos(range.start)..nanos(range.end)))
     }
 
-    /// True `numerator` times in `denominator`.
+    /// True with probability `numerator / denominator`.
     ///
     /// # Panics
     ///
@@ -106,7 +106,7 @@ impl Prng {
         self.below(denominator) < numerator
     }
 
-    /// One of the elements, each equally likely; `None` of nothing.
+    /// A uniformly random element; `None` if the slice is empty.
     pub fn choose<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         if items.is_empty() {
             None
@@ -115,7 +115,7 @@ impl Prng {
         }
     }
 
-    /// Puts the elements in a random order (Fisher and Yates).
+    /// Shuffles the elements (Fisher-Yates).
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.index(last + 1));
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(prng.next_u64(), 0x02ee_bf8c_3bbe_5e1a);
     }
 
-    /// What is drawn from the sequence replays, too.
+    /// Values derived from the sequence must be reproducible too.
     #[test]
     fn the_draws_of_a_seed_never_change() {
         let prng = || Prng::from_seed(5);

@@ -37,7 +37,8 @@ impl User {
 }
 
 impl Selector {
-    /// A client's pattern must equal a rule, as in Redis: matching it would not bound what it hears.
+    /// A client's pattern must equal a rule, as in Redis: a glob match would not bound the channels
+    /// that it receives.
     fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         let allows = |rule: &Vec<u8>| match is_pattern {
             true => rule == channel,

@@ -7,7 +7,7 @@ use lz4_flex::frame::FrameDecoder;
 
 use super::skippable;
 
-/// Frames of the old format have no end of their own.
+/// The magic number of legacy frames, which have no end mark.
 const LEGACY: [u8; 4] = [0x02, 0x21, 0x4c, 0x18];
 
 pub(super) struct Frames<R: Read> {
@@ -19,7 +19,7 @@ pub(super) struct Frames<R: Read> {
 enum State {
     Between,
     Within,
-    /// In a frame that lasts as long as the file.
+    /// In a legacy frame, which extends to the end of the file.
     Legacy,
 }
 
@@ -81,13 +81,13 @@ impl<R: Read> Read for Frames<R> {
 /// Records whether a read went past the end.
 struct Watched<R> {
     compressed: R,
-    /// What was looked at and not yet read.
+    /// Bytes that were peeked but not yet consumed.
     ahead: Vec<u8>,
     ended: bool,
 }
 
 impl<R: Read> Watched<R> {
-    /// Looks at the next `count` bytes, or as many as there are.
+    /// Peeks at up to `count` bytes.
     fn look(&mut self, count: usize) -> io::Result<()> {
         let missing = count.saturating_sub(self.ahead.len()) as u64;
         self.compressed

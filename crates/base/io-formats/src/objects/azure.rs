@@ -17,24 +17,24 @@ use object_store::client::{
 use object_store::{Attribute, Attributes, ClientOptions, ObjectStore};
 use url::Url;
 
-/// What the store calls it.
+/// The response header with the copy status.
 const SAID: &str = "x-ms-copy-status";
-/// What the library takes for metadata, and what it calls it then.
+/// The renamed header, which the library treats as metadata, and the resulting metadata key.
 const HANDED_ON: &str = "x-ms-meta-kontiki-copy-status";
 const NAME: &str = "kontiki-copy-status";
 
-/// How a copy stands whose target is an object.
+/// The status of the copy that targets an object.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum CopyStatus {
-    /// The store goes on with it.
+    /// The copy is in progress.
     Pending,
-    /// It failed, or was aborted.
+    /// The copy failed or was aborted.
     Failed,
-    /// It is over, or there was none.
+    /// The copy succeeded, or there was none.
     Over,
 }
 
-/// Of an object's attributes, as `get_opts` gives them.
+/// Extracts the copy status from the attributes that `get_opts` returns.
 pub(crate) fn copy_status(attributes: &Attributes) -> CopyStatus {
     let said = attributes.get(&Attribute::Metadata(NAME.into()));
     match said.map(AsRef::as_ref) {
@@ -44,7 +44,8 @@ pub(crate) fn copy_status(attributes: &Attributes) -> CopyStatus {
     }
 }
 
-/// A client of the container in `url`. Options that the library doesn't know are other programs'.
+/// Creates a client for the container in `url`. Unknown options are ignored: they belong to other
+/// programs.
 pub(super) fn connect(
     url: &Url,
     options: impl Iterator<Item = (String, String)>,

@@ -1,4 +1,4 @@
-//! Output in a directory that every process reaches.
+//! Output in a directory that all processes share.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -82,7 +82,7 @@ impl Storage for Directory {
         self.at(name)
     }
 
-    /// It was written where it belongs. Who hears that it is there may depend on its name.
+    /// The file was written in place. Its name must be durable before completion is reported.
     fn deliver(&self, name: &str, _: &Path, _: &Progress, _: &Cancel) -> Result<(), StorageError> {
         let path = self.at(name);
         sync_directory_of(&path).map_err(|error| StorageError::disk(&path, "sync", error))

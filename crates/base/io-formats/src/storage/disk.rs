@@ -29,14 +29,14 @@ pub(super) fn create(path: &Path, content: &[u8]) -> io::Result<Created> {
     Ok(created)
 }
 
-/// Writes a file with this content, whatever was there.
+/// Creates or replaces a file with this content.
 pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = write_beside(path, content)?;
     fs::rename(&temporary, path)?;
     sync_directory_of(path)
 }
 
-/// Writes a file to the disk, under a unique name.
+/// Durably writes a temporary file with a unique name next to `path`.
 fn write_beside(path: &Path, content: &[u8]) -> io::Result<PathBuf> {
     if let Some(parent) = path.parent() {
         make_directory(parent)?;
@@ -80,7 +80,7 @@ pub fn make_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes the name of a file, or of a directory, last.
+/// Syncs the parent directory, which makes the name of `path` durable.
 pub(super) fn sync_directory_of(path: &Path) -> io::Result<()> {
     match path.parent() {
         None => Ok(()),

@@ -8,21 +8,21 @@ use thiserror::Error;
 /// An error of the output storage.
 #[derive(Debug, Error)]
 pub enum StorageError {
-    /// A file of a directory can't be used.
+    /// A file system operation failed.
     #[error("cannot {action} {}", path.display())]
     Disk {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
         /// The failed operation.
         action: &'static str,
-        /// Why.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
     /// The store denied access.
     #[error("access to {location} was refused ({reason})")]
     Refused {
-        /// Which output.
+        /// The output location.
         location: String,
         /// The store's message.
         reason: String,
@@ -30,7 +30,7 @@ pub enum StorageError {
     /// There is no such bucket.
     #[error("there is no bucket for {location} ({reason})")]
     NoBucket {
-        /// Which output.
+        /// The output location.
         location: String,
         /// The store's message.
         reason: String,
@@ -38,7 +38,7 @@ pub enum StorageError {
     /// The store was unreachable or failed, after several attempts. A retry may succeed.
     #[error("{location} can't be reached now ({reason})")]
     Away {
-        /// Which output.
+        /// The output location.
         location: String,
         /// The last error.
         reason: String,
@@ -46,7 +46,7 @@ pub enum StorageError {
     /// The store refused the request for another reason.
     #[error("{location}: {reason}")]
     Failed {
-        /// Which output.
+        /// The output location.
         location: String,
         /// The store's message.
         reason: String,
@@ -54,15 +54,15 @@ pub enum StorageError {
     /// A file that was to be renamed is missing.
     #[error("{name} is missing from {location}, or has another size than the job gave it")]
     Missing {
-        /// Which output.
+        /// The output location.
         location: String,
-        /// Which file.
+        /// The file's name.
         name: String,
     },
-    /// This build or this store can't do it.
+    /// This build or this store does not support the operation.
     #[error("{location}: {reason}")]
     Unsupported {
-        /// Which output.
+        /// The output location.
         location: String,
         /// The unsupported operation, and an alternative.
         reason: String,
@@ -81,7 +81,7 @@ impl StorageError {
         }
     }
 
-    /// Whether the same call may succeed a while later.
+    /// Whether the error is transient, so that a retry may succeed.
     #[must_use]
     pub const fn is_passing(&self) -> bool {
         matches!(self, Self::Away { .. })

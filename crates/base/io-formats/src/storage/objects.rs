@@ -41,11 +41,11 @@ pub(super) struct Objects {
     copy_bytes_max: u64,
 }
 
-/// Output in memory, gone with its last handle: for tests.
+/// In-memory output for tests, freed with its last handle.
 ///
 /// # Errors
 ///
-/// When no thread can be started.
+/// If the runtime's thread cannot be started.
 pub fn in_memory() -> Result<Arc<dyn Storage>, StorageError> {
     let store = Arc::new(object_store::memory::InMemory::new());
     Ok(Arc::new(Objects::new("memory://test/out", store, "out")?))
@@ -94,7 +94,7 @@ impl Objects {
             .collect()
     }
 
-    /// Waits for the store.
+    /// Runs a request and blocks until it completes.
     fn ask<T: Send + 'static>(
         &self,
         request: impl Future<Output = object_store::Result<T>> + Send + 'static,
@@ -298,7 +298,7 @@ impl Storage for Objects {
     }
 }
 
-/// Waits until all is removed. What doesn't exist is no trouble.
+/// Waits for all deletions. Missing objects are ignored.
 async fn finish(
     mut removed: impl tokio_stream::Stream<Item = object_store::Result<Key>> + Unpin + Send,
 ) -> object_store::Result<()> {
@@ -326,7 +326,7 @@ impl<'a> Draft<'a> {
         Ok(Self { path, file, rest })
     }
 
-    /// The next bytes, as many as that or up to the end.
+    /// Reads `bytes` bytes, or fewer at the end of the file.
     fn read(&mut self, bytes: u64) -> Result<Vec<u8>, StorageError> {
         let bytes = self.rest.min(bytes);
         let failed = |error| StorageError::disk(self.path, "read", error);

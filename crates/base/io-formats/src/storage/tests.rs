@@ -1,4 +1,4 @@
-//! Both kinds of storage keep the same promises.
+//! Both kinds of storage give the same guarantees.
 
 use std::fs;
 use std::io::Read as _;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::*;
 
-/// One of each kind, and room for what is written.
+/// One storage of each kind, and a temporary directory.
 fn kinds() -> (tempfile::TempDir, Vec<Arc<dyn Storage>>) {
     let dir = tempfile::tempdir().unwrap();
     let output = dir.path().join("out").display().to_string();

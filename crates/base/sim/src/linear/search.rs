@@ -23,7 +23,7 @@ pub enum Found {
     },
 }
 
-/// The point beyond which no linearization gets. Calls are named by their positions.
+/// The point that no linearization gets past. Calls are identified by their indexes.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Counterexample {
     /// A legal order of all calls that returned before `culprit` did, and of some concurrent ones.
@@ -36,7 +36,7 @@ pub struct Counterexample {
     pub unplaced: Vec<usize>,
 }
 
-/// Values as small numbers, so that a state is one word.
+/// Interns values as small integers, so that a state is one word.
 #[derive(Default)]
 struct Values {
     numbers: BTreeMap<Option<Bytes>, u32>,
@@ -96,7 +96,7 @@ impl Values {
 
 const NONE: usize = usize::MAX;
 
-/// One end of a call in the list of events by time.
+/// The invocation or the response of a call, in the time-ordered event list.
 #[derive(Clone, Copy)]
 struct Event {
     call: usize,
@@ -206,7 +206,7 @@ impl Events {
 
 type Runs = Box<[(u64, usize)]>;
 
-/// Which calls are in the order so far.
+/// The set of calls that are linearized so far.
 struct Bits(Box<[u64]>);
 
 impl Bits {
@@ -261,7 +261,7 @@ fn unseen_writes(calls: &[Call]) -> BTreeSet<usize> {
     unseen.map(|(index, _)| index).collect()
 }
 
-/// The states that were tried: a set of placed calls and the value they led to.
+/// The visited states: each a set of placed calls and the resulting value.
 #[derive(Default)]
 struct Tried {
     by_hash: BTreeMap<u64, Vec<(Runs, u32)>>,
@@ -287,8 +287,8 @@ impl Tried {
     }
 }
 
-/// A number per call such that the exclusive or over a set of calls identifies the set
-/// almost surely (Zobrist): the set's hash changes by one operation per step.
+/// A Zobrist hash per call: the XOR over a set of calls identifies the set with high probability,
+/// and is updated in one operation per step.
 const fn call_hash(call: usize) -> u64 {
     let mut z = (call as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -302,11 +302,11 @@ struct Placed {
     at: usize,
     /// The state before it.
     before: u32,
-    /// It was no choice: whatever order there is, there is one with this call here.
+    /// The placement was forced: if any linearization exists, one has this call here.
     forced: bool,
 }
 
-/// The order so far, and what follows from it.
+/// The partial linearization and its derived state.
 struct Order<'a> {
     calls: &'a [Call],
     events: Events,
@@ -349,7 +349,7 @@ impl<'a> Order<'a> {
         self.events.lift(at);
     }
 
-    /// Takes back the last choice and all that followed from it. Returns its event.
+    /// Backtracks to before the last choice, and returns its event.
     fn take_back(&mut self) -> Option<usize> {
         loop {
             let Placed { at, before, forced } = self.stack.pop()?;
@@ -365,10 +365,11 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// Places every call that only looked, and saw the state as it is now. If an order has it
-    /// later, it may as well stand here: it changes nothing, and whatever must come before it is
-    /// placed already. So there is nothing to choose, which matters most: each read that is
-    /// left out of or put into the order for trial would double the search.
+    /// Places every read-only call that observed the current state. Such a call can always be moved
+    /// here from later in an order: it changes nothing, and its predecessors are already placed.
+    ///
+    /// This avoids branching, which is the main optimization: each read that is tried both ways
+    /// would double the search.
     fn place_reads(&mut self) {
         let mut at = self.events.head;
         while at != NONE && !self.events.events[at].is_return {

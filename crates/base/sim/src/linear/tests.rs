@@ -199,8 +199,8 @@ fn keys_are_independent_and_the_broken_one_is_named() {
     assert!(story.contains("Found(Some(b\"z\"))"), "{story}");
 }
 
-/// Clients that act on a real register at one moment within each call's span; every tenth
-/// outcome is lost.
+/// Generates a history from a real register. Each call takes effect at one instant within its
+/// interval, and every tenth outcome is lost.
 fn generate(seed: u64, count: u64, keys: u64, clients: u64) -> History {
     let mut prng = Prng::from_seed(seed);
     let mut history = History::new();

@@ -6,9 +6,9 @@ use stdx::error::chain;
 
 use crate::storage::StorageError;
 
-/// The library's words before a status.
+/// The text that precedes the HTTP status in the library's errors.
 const STATUS: &str = "non-2xx status code: ";
-/// Where machines in a cloud ask for credentials; the library does when it was given none.
+/// Cloud metadata endpoints, which the library queries if it was given no credentials.
 const METADATA_HOSTS: [&str; 3] = [
     "169.254.169.254",
     "169.254.170.2",
@@ -41,7 +41,7 @@ pub fn explain(location: &str, error: &Error) -> StorageError {
     }
 }
 
-/// `403 Forbidden, AccessDenied` of a status and an XML document.
+/// Shortens a status and an XML error document to `403 Forbidden, AccessDenied`.
 fn short(answer: &str) -> String {
     let (status, body) = answer.split_once(": ").unwrap_or((answer, ""));
     let code = body.split_once("<Code>");

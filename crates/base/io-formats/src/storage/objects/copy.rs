@@ -15,19 +15,19 @@ use tokio::time::{Instant, sleep};
 use crate::limits;
 use crate::objects::{CopyStatus, copy_status, failure};
 
-/// One object that gets another name.
+/// A copy of one object to a new name.
 #[derive(Debug)]
 pub(super) struct Copy {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) from: Key,
     pub(super) to: Key,
     pub(super) bytes: u64,
-    /// Whether the store copies it; else it passes through this process.
+    /// Whether the copy is server-side. Otherwise the data passes through this process.
     pub(super) by_store: bool,
     pub(super) part_bytes: u64,
 }
 
-/// Makes copies, several at once. Returns one that is under neither name, if there is any.
+/// Runs copies concurrently. Returns an object that exists under neither name, if any.
 pub(super) async fn copy_all(copies: Vec<Copy>) -> object_store::Result<Option<Key>> {
     let mut copies = copies.into_iter();
     let mut running = JoinSet::new();
@@ -74,7 +74,7 @@ impl Copy {
         Ok(Some(self.to))
     }
 
-    /// Waits until the store has ended the copy, and says whether all of it is there.
+    /// Waits until the copy has finished, and returns whether it is complete.
     async fn is_whole(&self) -> object_store::Result<bool> {
         let since = Instant::now();
         let mut backoff = Backoff::new(limits::COPY_PAUSE.0, limits::COPY_PAUSE.1);

@@ -11,14 +11,14 @@ use crate::limits;
 use crate::objects::Pending;
 use crate::storage::StorageError;
 
-/// An upload in progress. It appears when it is finished, and never if it isn't.
+/// An upload in progress. The object appears only when the upload is finished.
 #[derive(Debug)]
 pub struct Upload {
     storage: Objects,
     name: String,
     part: Vec<u8>,
     part_bytes: usize,
-    /// Once there is more than a part.
+    /// The multipart upload, once the data exceeds one part.
     upload: Option<Box<dyn MultipartUpload>>,
     sending: VecDeque<Pending<()>>,
 }
@@ -47,7 +47,7 @@ impl Upload {
     ///
     /// # Errors
     ///
-    /// When it can't. Nothing is there then.
+    /// If the upload fails. The object is then not created.
     pub fn finish(mut self) -> Result<(), StorageError> {
         let part = std::mem::take(&mut self.part);
         if self.upload.is_none() {
