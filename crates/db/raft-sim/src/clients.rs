@@ -1,5 +1,5 @@
-//! Clients: each does one operation at a time, and every answer goes into the history
-//! that the linearizability checker judges.
+//! Simulated clients. Each runs one operation at a time, and records every reply in the history for
+//! the linearizability checker.
 
 use core::fmt;
 use core::time::Duration;
@@ -103,7 +103,7 @@ pub struct Clients {
     pending: Vec<Option<Pending>>,
     prng: Prng,
     next_number: u64,
-    /// Clients from here on only read.
+    /// Clients from this index on only read.
     writers: usize,
     keys: u8,
     read_percent: u64,

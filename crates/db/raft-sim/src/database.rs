@@ -6,7 +6,7 @@ use kv_core::batch::take_payload_header;
 use kv_core::{History, MapTable, Planted, Recorded, Recording, Reply, StateMachine};
 use stdx::{ByteSize, LogIndex};
 
-/// Small enough that a watch that pauses finds its changes gone.
+/// Small enough that a paused watch falls behind the retained history.
 const HISTORY_MAX: ByteSize = ByteSize::kib(1);
 
 /// One replica.
@@ -18,13 +18,13 @@ pub struct Database {
     planted: Planted,
 }
 
-/// The commands in a payload; `None` for bytes that a scenario made up.
+/// The commands in a payload; `None` for a scenario's raw bytes.
 pub(crate) fn commands(mut payload: &[u8]) -> Option<&[u8]> {
     take_payload_header(&mut payload).ok().map(|_| payload)
 }
 
 impl Database {
-    /// An empty one.
+    /// An empty database.
     pub(crate) fn new(applied: LogIndex) -> Self {
         Self {
             machine: StateMachine::default(),
@@ -67,7 +67,7 @@ impl Database {
         &self.table
     }
 
-    /// The time, and the locks.
+    /// The state machine, with its time and locks.
     pub(crate) const fn state(&self) -> &StateMachine {
         &self.machine
     }

@@ -61,9 +61,9 @@ enum Step {
     Deliver(usize, usize),
     Settle(usize, usize),
     Fire(usize),
-    /// To the last moment at which this node may serve.
+    /// Advances time to the last moment at which this node may serve.
     Edge(usize),
-    /// To the moment from which this leader may commit.
+    /// Advances time to the moment from which this leader may commit.
     Wake(usize),
     Restart(usize),
     Lose(usize),
@@ -233,14 +233,14 @@ impl World {
         assert_eq!(leader.read_lease_holders().len(), holders);
     }
 
-    /// What a node's clock shows.
+    /// The reading of a node's clock.
     fn local(&self, options: &ExploreOptions, at: usize) -> Instant {
         let drift = i128::from(self.now) * i128::from(options.rates_ppm[at]) / 1_000_000;
         let local = i128::from(self.now) + drift + (at as i128) * 7_000_000_000;
         Instant::from_nanos(u64::try_from(local).expect("clocks start above zero"))
     }
 
-    /// Lets time pass until a node's clock shows a moment at least.
+    /// Advances time until a node's clock reads at least `local`.
     fn pass_to(&mut self, options: &ExploreOptions, at: usize, local: Instant) {
         while self.local(options, at) < local {
             let left = local.since(self.local(options, at));

@@ -34,7 +34,7 @@ use crate::wire::Packet;
 pub use disk_space::DISK_RESERVE;
 pub use outputs::{Appended, Applied, Outputs, WriteEnd};
 
-/// A simulated node has one.
+/// The only group of a simulated node.
 const GROUP: GroupId = GroupId::new(1);
 
 /// The startup configuration of a node.
@@ -60,7 +60,7 @@ pub struct NodeConfig {
     pub pulses_to: Vec<NodeId>,
 }
 
-/// Work that the core asked for and that may wait.
+/// Work that the core requested and that may be delayed.
 #[derive(Debug)]
 enum Work {
     Apply(Committed),
@@ -74,7 +74,7 @@ struct Batch {
     persists: Vec<Persist>,
     /// The log file is written up to here.
     log_end: u64,
-    /// A base was written: what is before it may go.
+    /// A base record was written, so the log before it may be deleted.
     trims: bool,
     /// A snapshot of our own was written, at this index.
     snapshot: Option<LogIndex>,
@@ -94,18 +94,18 @@ pub struct RaftNode {
     syncing: VecDeque<Batch>,
     work: VecDeque<Work>,
     work_at: Option<Instant>,
-    /// Readers that wait for the next turn, and when that is at the latest.
+    /// Readers that wait for the next turn, and the deadline of that turn.
     readers: Vec<u64>,
     readers_at: Option<Instant>,
     /// The time of the group's next timer.
     timer_at: Option<Instant>,
     heartbeats: Option<NodeHeartbeats>,
     installing: bool,
-    /// What this node's clock and the one it is compared with last showed.
+    /// The last readings of this node's clock and of its reference clock.
     clocks: (Instant, Instant),
     /// The group's latest publication.
     shown: Publication,
-    /// The keys in limbo, for as long as this is the same inheritance.
+    /// The keys in limbo, cached while the inherited lease is unchanged.
     limbo: Option<(Inherited, LimboIndex)>,
     /// The published read lease.
     in_flight: InFlight,

@@ -66,7 +66,7 @@ pub struct Options {
     pub clients: u64,
     /// Additional read-only clients, with a short timeout.
     pub readers: u64,
-    /// Keys they use.
+    /// The number of keys that they use.
     pub keys: u8,
     /// The percentage of operations that are reads.
     pub read_percent: u64,
@@ -323,7 +323,7 @@ impl Options {
         }
     }
 
-    /// Leaders change quickly, each with entries of its own.
+    /// Frequent leader changes, so that logs diverge.
     fn divide(&mut self, prng: &mut Prng) {
         let min = prng.duration(Duration::from_millis(100)..Duration::from_millis(300));
         self.raft.lease = None;

@@ -47,7 +47,7 @@ const CLIENT_TURN: Duration = Duration::from_micros(200);
 pub const BUCKET: Duration = Duration::from_millis(10);
 /// A read that is at most this slow did not wait.
 const AT_ONCE: Duration = Duration::from_millis(10);
-/// Reads within this span after an election show what a new leader serves at once.
+/// Reads within this time after an election show what a new leader serves at once.
 const NEW_LEADER_SPAN: Duration = Duration::from_secs(1);
 
 /// The policies that are compared, with their command-line names.
@@ -109,11 +109,11 @@ pub struct Failover {
     pub reads: Vec<u32>,
     /// The same for writes.
     pub writes: Vec<u32>,
-    /// Until another node led.
+    /// The time until another node became leader.
     pub leader: Duration,
-    /// Until another node served a read.
+    /// The time until another node served a read.
     pub read: Duration,
-    /// Until another node acknowledged a write.
+    /// The time until another node acknowledged a write.
     pub write: Duration,
     /// The thousandths of the reads in the new leader's first second that did not wait.
     pub at_once_per_mille: u32,
@@ -219,7 +219,7 @@ impl Regions {
         result
     }
 
-    /// Collects what a node answers.
+    /// Collects a node's replies.
     fn hear(&mut self, id: NodeId) {
         let outputs = self.world.act(id, |node, _| node.take_outputs());
         let Outputs {

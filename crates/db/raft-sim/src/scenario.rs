@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, node_id};
 use crate::database;
 use crate::options::{GROUP, Options, SYSTEM_KINDS};
 
-/// The original tests' idea of a generous election timeout.
+/// The original tests' generous election timeout.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long one agreement may take.
 const AGREEMENT_MAX: Duration = Duration::from_secs(10);

@@ -15,7 +15,7 @@ const FILE: &str = "snapshot";
 /// Snapshots of one running node.
 #[derive(Debug)]
 pub struct Snapshots {
-    /// What the file on disk stands for, written or being written.
+    /// The index of the snapshot file, which may still be being written.
     index: LogIndex,
     stored: Option<Machine>,
     sending: BTreeMap<NodeId, Sending>,
@@ -150,7 +150,7 @@ impl Snapshots {
         (id == snapshot).then(|| Machine::decode(&bytes)).flatten()
     }
 
-    /// Forgets the chunks.
+    /// Discards the received chunks.
     pub fn discard(&mut self, snapshot: SnapshotId) {
         if self
             .receiving

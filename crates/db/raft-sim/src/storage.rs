@@ -1,9 +1,8 @@
 //! The node's log on the simulated disk: one file of chained, checksummed records.
 //!
-//! It stands for the real log in what matters to the core: a write may tear, what wasn't
-//! synced may vanish, and recovery either finds exactly the durable prefix (and perhaps
-//! more) or refuses. Every record tells up to where the file was durable when it was
-//! written, which is how damage in the middle is told from a torn end.
+//! It models the real log's behaviour that matters to the core: a write may tear, unsynced data may
+//! be lost, and recovery either finds at least the durable prefix or fails. Every record stores the
+//! durable offset at the time of writing, which distinguishes mid-log corruption from a torn tail.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -181,7 +180,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// A sync has ended: the file is durable up to `offset`.
+    /// Records a completed sync: the file is durable up to `offset`.
     pub fn synced(&mut self, offset: u64) {
         self.synced = self.synced.max(offset);
     }
@@ -289,7 +288,7 @@ impl LogStore {
         found
     }
 
-    /// Bytes of the file.
+    /// The file's size in bytes.
     #[must_use]
     pub fn bytes(disk: &Disk) -> u64 {
         disk.read(FILE).1.len() as u64
@@ -485,7 +484,7 @@ fn decode_base(cursor: &mut Cursor<'_>) -> Option<LogBase> {
     })
 }
 
-/// Zones follow, in the core's own bytes, if the number of voters says so.
+/// A flag in the voter count: zones follow, in the core's encoding.
 const WITH_ZONES: u8 = 0x80;
 
 pub(crate) fn put_membership(body: &mut impl BufMut, membership: &Membership) {
@@ -512,7 +511,7 @@ pub(crate) fn put_membership(body: &mut impl BufMut, membership: &Membership) {
     }
 }
 
-/// A lease policy, as a fixed number of bytes.
+/// Encodes a lease policy in a fixed number of bytes.
 fn put_policy(body: &mut impl BufMut, policy: LeasePolicy) {
     let kind = match policy {
         LeasePolicy::Promised => 0,

@@ -26,7 +26,7 @@ use crate::cluster::{Cluster, Task};
 use crate::node::{Outputs, RaftNode, WriteEnd};
 use crate::options::Options;
 
-/// Where the numbers of users' requests begin: far from those of [`crate::Clients`].
+/// The first request number of users, far above those of [`crate::Clients`].
 const FIRST_NUMBER: u64 = 1 << 32;
 /// The pause before a refused user retries at another node.
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);

@@ -1,5 +1,5 @@
-//! Messages of the core on the simulated network: as bytes, so that every run tests the
-//! codec too.
+//! Raft messages on the simulated network. They are encoded, so that every run also tests the
+//! codec.
 
 use bytes::{Bytes, BytesMut};
 use kv_core::ClockReport;
@@ -12,7 +12,7 @@ const HEARTBEAT: &str = "pulse";
 /// The label of a message of the read lease protocol.
 const READ_LEASE: &str = "read-lease";
 
-/// A message as it travels.
+/// An encoded message.
 #[derive(Clone, Debug)]
 pub struct Packet {
     bytes: Bytes,
@@ -122,7 +122,7 @@ impl sim::Message for Packet {
     }
 }
 
-/// Name, whether it is a reply, and the two numbers that tell most about it.
+/// A message's name, whether it is a reply, and its two most informative numbers.
 fn describe(message: &Message) -> (&'static str, bool, u64, u64) {
     match message {
         Message::RequestPreVote(m) => ("prevote?", false, m.last_index.get(), m.last_term.get()),

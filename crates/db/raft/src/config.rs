@@ -63,12 +63,12 @@ pub struct Config {
     /// Default 16 MiB: what 1 Gbit/s carries in 130 ms. Less than the bandwidth-delay product
     /// leaves the link idle; more queues a slow follower's backlog in the network.
     pub inflight_bytes_max: usize,
-    /// Bytes of entries in one message; one larger entry goes alone.
+    /// The limit on bytes of entries in one message. A larger entry is sent alone.
     ///
-    /// Default 1 MiB. Small values cost messages; large ones make the first byte wait
-    /// for the last.
+    /// Default 1 MiB. Small values cost messages; large ones delay the first entries until the last
+    /// has arrived.
     pub append_bytes_max: usize,
-    /// Bytes of entries in one [`crate::Committed`]; one larger entry goes alone.
+    /// The limit on bytes of entries in one [`crate::Committed`]. A larger entry is returned alone.
     ///
     /// Default 4 MiB. Small values cost calls; with large ones a node that is catching up is
     /// unresponsive for long periods.
@@ -78,18 +78,17 @@ pub struct Config {
     /// Default 32 MiB: twice the largest value of the store, for the rest of its batch. One
     /// entry is one message, so it must fit what the transport carries.
     pub entry_bytes_max: usize,
-    /// Bytes of proposed entries that aren't committed yet; more are refused with
+    /// The limit on bytes of uncommitted entries. Further proposals fail with
     /// [`crate::ProposeError::Overloaded`]. At least one entry is always accepted.
     ///
     /// Default 64 MiB: without a quorum a leader's memory must not grow without bound.
     pub uncommitted_bytes_max: usize,
-    /// Bytes of entries kept in memory for followers that lag a little; older ones
-    /// are fetched from disk. Entries that aren't both durable and committed stay in
-    /// memory whatever this says.
+    /// The size of the entry cache for slightly lagging followers; older entries are fetched from
+    /// disk. Entries that are not yet both durable and committed stay in memory regardless.
     ///
-    /// Default 64 MiB per group. At zero every hiccup of a follower costs the leader a read.
+    /// Default 64 MiB per group. At zero, any lag of a follower costs the leader a disk read.
     pub log_cache_bytes: usize,
-    /// Bytes of one chunk of a snapshot.
+    /// The size of a snapshot chunk.
     ///
     /// Default 1 MiB. One chunk is in flight to a follower at a time.
     pub snapshot_chunk_bytes: usize,
@@ -283,7 +282,7 @@ impl Config {
     }
 }
 
-/// A value that was checked; made by its type's `validate`.
+/// A validated value, created by its type's `validate`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Valid<T>(T);
 
@@ -354,7 +353,7 @@ mod tests {
         config.validate().map(drop)
     }
 
-    /// The last value of each limit is legal, and the next is refused for the right reason.
+    /// The boundary value of each limit is accepted, and the next is rejected for the right reason.
     #[test]
     fn limits_hold_to_the_last_value() {
         const TICK: Duration = Duration::from_nanos(1);

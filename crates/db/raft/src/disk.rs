@@ -14,21 +14,21 @@ use stdx::{LogIndex, NodeId, Term};
 use crate::event::{Event, RoleReason};
 use crate::raft::{Raft, Role};
 
-/// Entries that a successor may lack: it gets them before it takes over.
+/// The maximum lag of a successor, in entries. It catches up before it takes over.
 const LAG_MAX: u64 = 1_000;
 
-/// What is wrong with this node's disk.
+/// The health of this node's disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskHealth {
     /// A write has been in flight for too long.
     pub(crate) stalled: bool,
-    /// The driver says that this node shouldn't lead.
+    /// The driver reports the disk as unfit for a leader.
     pub(crate) unfit: bool,
-    /// How many elections in a row it could have begun since then.
+    /// The number of consecutive election timeouts since then.
     chances: u32,
 }
 
-/// What an unfit node does with a chance to campaign.
+/// What a node with an unfit disk does at an election timeout.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Manners {
     Wait,
@@ -84,13 +84,13 @@ impl Raft {
             .map(|peer| peer.id)
     }
 
-    /// An election could begin: whether this node leaves it to others.
+    /// Called at an election timeout. Returns whether this node skips the election.
     pub(crate) const fn lets_others_campaign(&mut self) -> bool {
         self.disk.chances = self.disk.chances.wrapping_add(1);
         matches!(self.disk.manners(), Manners::Wait)
     }
 
-    /// Where this node says that its log ends when it asks for would-be votes.
+    /// The last index and term that this node reports in pre-vote requests.
     pub(crate) fn stated_end(&self) -> (LogIndex, Term) {
         let (index, term) = (self.log.last_index(), self.log.last_term());
         if self.disk.manners() == Manners::Understate {

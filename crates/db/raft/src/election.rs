@@ -22,15 +22,15 @@ use crate::quorum::{Tally, tally};
 use crate::raft::{Raft, Role};
 use crate::replication::Leader;
 
-/// Takes entries from a leader, or waits for one.
+/// The state of a follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
     /// When to campaign.
     pub(crate) deadline: Instant,
-    /// The log equals this term's leader's through here, in memory.
+    /// The in-memory log matches that of this term's leader through this index.
     pub(crate) verified: LogIndex,
-    /// The newest round of this leader that was answered.
+    /// The newest heartbeat round of this leader that was acknowledged.
     pub(crate) answered: Round,
 }
 
@@ -45,32 +45,31 @@ impl Follower {
     }
 }
 
-/// Asks who would vote for it.
+/// The state of a node during a pre-vote.
 #[derive(Clone, Debug)]
 pub(crate) struct PreCandidate {
     pub(crate) votes: Vec<(NodeId, bool)>,
     pub(crate) deadline: Instant,
 }
 
-/// Asks for votes.
+/// The state of a candidate.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     pub(crate) votes: Vec<(NodeId, bool)>,
     pub(crate) deadline: Instant,
-    /// The write after which its vote for itself counts: a vote that a crash can undo is
-    /// no vote.
+    /// The write that persists its own vote, which counts only once it is durable.
     pub(crate) own_vote: WriteNumber,
-    /// When the campaign began, and what it claimed then.
+    /// The start of the campaign, and its lease claim at that time.
     pub(crate) began: Instant,
     pub(crate) claim: LeaseClaim,
-    /// The latest end of an old lease that a voter told of.
+    /// The latest expiry of an old lease that a voter reported.
     pub(crate) old_lease_until: Instant,
-    /// The old leader's permission.
+    /// The old leader's transfer ticket.
     pub(crate) ticket: Option<TransferTicket>,
 }
 
 impl Candidate {
-    /// Whether the old leader's lease was given up for this campaign.
+    /// Whether the old leader released its lease for this campaign.
     pub(crate) fn void(&self) -> bool {
         self.ticket.is_some_and(|ticket| ticket.void)
     }
@@ -129,10 +128,11 @@ impl Raft {
         }
     }
 
-    /// Whether this node should try to lead: a voter with a working disk and a whole state.
+    /// Whether this node may campaign: it is a voter, its disk is not stalled, and it is not
+    /// installing a snapshot.
     ///
-    /// A node that took itself out still counts until that is committed: it may be the only
-    /// one whose log is good enough to win, and so to finish it (thesis, section 4.2.2).
+    /// A removed voter may campaign until its removal is committed: it may be the only node whose
+    /// log is recent enough to win and complete the change (thesis, section 4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         let members = &self.memberships;
         let leaving = members.index() > self.commit
@@ -145,7 +145,7 @@ impl Raft {
                 .is_some_and(|receiving| receiving.installing)
     }
 
-    /// The only places that assign a role are this and the following three.
+    /// Becomes a follower. Only this function and the following three assign a role.
     pub(crate) fn become_follower(
         &mut self,
         term: Term,
@@ -251,7 +251,7 @@ impl Raft {
         self.start_leading();
     }
 
-    /// Moves to a term; in a new one, with this vote.
+    /// Enters a term, and records `vote` if the term is new.
     fn enter_term(&mut self, term: Term, vote: Option<NodeId>) {
         if term == self.hard_state.term {
             return;
@@ -298,7 +298,8 @@ impl Raft {
         voters
     }
 
-    /// Whether a candidate's log may lead: it has everything that is committed here.
+    /// Whether a candidate's log is at least as up to date as this node's, including a log that it
+    /// discarded.
     fn is_fit(&self, last_index: LogIndex, last_term: Term) -> bool {
         let is_up_to_date = self.log.is_up_to_date(last_index, last_term)
             && (last_term, last_index) >= self.given_up;
@@ -426,7 +427,7 @@ impl Raft {
     }
 }
 
-/// Keeps a node's first answer.
+/// Records a vote. Only a node's first reply counts.
 fn record(votes: &mut Vec<(NodeId, bool)>, from: NodeId, granted: bool) {
     if !votes.iter().any(|&(id, _)| id == from) {
         votes.push((from, granted));

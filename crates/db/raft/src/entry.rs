@@ -13,7 +13,7 @@ use stdx::{LogIndex, NodeId, Term};
 use crate::membership::Membership;
 use crate::wire;
 
-/// One position of the replicated log.
+/// An entry of the replicated log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Entry {
     /// Its log index; the first entry ever is 1.
@@ -40,7 +40,7 @@ pub enum Payload {
     Noop,
     /// The members of the group from this position on, effective when appended.
     Membership(Arc<Membership>),
-    /// Bytes of the application.
+    /// Opaque application data.
     Data(Bytes),
 }
 
@@ -56,11 +56,11 @@ impl Payload {
     }
 }
 
-/// A run of entries that the log, messages and disk writes share: a clone or a part of it
-/// copies three words and no entry.
+/// A reference-counted run of entries, shared by the log, messages and disk writes. Cloning or
+/// slicing it copies three words and no entries.
 #[derive(Clone, Default)]
 pub struct Entries {
-    /// `None` of nothing, so that a heartbeat allocates nothing.
+    /// `None` if empty, so that a heartbeat does not allocate.
     all: Option<Arc<[Entry]>>,
     // Invariant: `start <= end`, and `end` is within `all`.
     start: usize,
@@ -74,7 +74,7 @@ impl Entries {
         self.iter().map(Entry::encoded_len).sum()
     }
 
-    /// `count` of the entries, leaving `skip` out at the front.
+    /// The `count` entries after the first `skip`.
     pub(crate) fn part(&self, skip: usize, count: usize) -> Self {
         let start = self.start + skip;
         let end = start + count;

@@ -13,10 +13,10 @@ pub enum ProposeError {
         /// The presumed leader.
         hint: Option<NodeId>,
     },
-    /// Larger than an entry may be.
+    /// The payload exceeds the entry size limit.
     #[error("{bytes} bytes are more than the {bytes_max} an entry may have")]
     TooLarge {
-        /// Its bytes.
+        /// Its size in bytes.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
@@ -24,18 +24,19 @@ pub enum ProposeError {
     /// The limit on uncommitted bytes is reached.
     #[error("{bytes} bytes of proposals wait for a quorum, {bytes_max} are allowed: try again")]
     Overloaded {
-        /// Bytes that wait.
+        /// The bytes of uncommitted entries.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
     },
-    /// Leadership is being handed over.
+    /// A leadership transfer is in progress.
     #[error("leadership is being transferred to {to}: try again there")]
     Transferring {
         /// The transfer's target.
         to: NodeId,
     },
-    /// An earlier leader may still have a lease, and this group waits it out.
+    /// An earlier leader may still have a lease, and this group's policy is to wait until it
+    /// expires.
     #[error("an earlier leader's lease has not expired yet: try again")]
     LeaseWait,
 }
@@ -49,7 +50,7 @@ pub enum MembershipError {
         /// The presumed leader.
         hint: Option<NodeId>,
     },
-    /// Leadership is being handed over.
+    /// A leadership transfer is in progress.
     #[error("leadership is being transferred to {to}: try again there")]
     Transferring {
         /// The transfer's target.
@@ -66,7 +67,7 @@ pub enum MembershipError {
     LearnerBehind {
         /// The learner.
         id: NodeId,
-        /// Entries it lacks.
+        /// Its lag, in entries.
         lag: u64,
         /// The limit.
         lag_max: u64,
@@ -108,10 +109,10 @@ pub enum ReadError {
     /// No leader is known.
     #[error("no leader is known: try again")]
     NoLeader,
-    /// Too many reads wait.
+    /// Too many reads are pending.
     #[error("{count} reads wait for a quorum already: try again")]
     Overloaded {
-        /// How many.
+        /// The number of pending reads.
         count: usize,
     },
 }

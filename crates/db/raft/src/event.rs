@@ -22,7 +22,7 @@ pub enum RoleKind {
     PreCandidate,
     /// Asks for votes.
     Candidate,
-    /// Orders the log.
+    /// Accepts proposals and replicates the log.
     Leader,
 }
 
@@ -49,11 +49,11 @@ pub enum TransferOutcome {
 /// An event for the node's driver.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Event {
-    /// The node plays another part.
+    /// The node's role changed.
     RoleChanged {
-        /// The part until now.
+        /// The previous role.
         from: RoleKind,
-        /// The part from now on.
+        /// The new role.
         to: RoleKind,
         /// The term it happened in.
         term: Term,
@@ -83,7 +83,7 @@ pub enum Event {
     ReadFailed {
         /// The read.
         token: ReadToken,
-        /// Why.
+        /// The cause.
         reason: ReadFailure,
     },
     /// The leader's lease was acquired (with its initial expiry) or dropped (`None`). One that is
@@ -145,7 +145,7 @@ pub enum Event {
     /// The oldest disk write has been in flight for too long: the node transfers leadership or
     /// steps down, and does not campaign until the disk responds.
     DiskStalled {
-        /// When that write was handed out.
+        /// When that write was issued.
         since: Instant,
     },
     /// A peer sent a message that violates the protocol; it was dropped.

@@ -11,7 +11,7 @@ use stdx::{Instant, LogIndex};
 use crate::entry::{Entries, Entry};
 use crate::raft::Raft;
 
-/// Names a [`Fetch`].
+/// Identifies a [`Fetch`].
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct FetchId(pub u64);
 
@@ -19,13 +19,13 @@ pub struct FetchId(pub u64);
 /// that the core received.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Fetch {
-    /// Names it in the answer.
+    /// The id to repeat in the response.
     pub id: FetchId,
     /// The first entry wanted.
     pub from: LogIndex,
     /// The last entry wanted, included.
     pub to: LogIndex,
-    /// Bytes to return at most; but at least one entry.
+    /// The size limit of the response, which must still have at least one entry.
     pub bytes_max: usize,
 }
 
@@ -46,12 +46,12 @@ pub struct Committed {
     pub entries: Entries,
 }
 
-/// Questions to storage, and the entries for the state machine that came back.
+/// Pending reads from storage, and the fetched entries that wait to be applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fetches {
     next_id: u64,
     asked: VecDeque<Fetch>,
-    /// The question whose answer is to be applied.
+    /// The fetch whose entries are to be applied.
     applying: Option<FetchId>,
     fetched: Option<Vec<Entry>>,
 }
@@ -73,7 +73,7 @@ impl Fetches {
         self.asked.pop_front()
     }
 
-    /// A snapshot made what was asked for useless.
+    /// Drops the fetch for the state machine, which a snapshot has made obsolete.
     pub(crate) fn forget_applying(&mut self) {
         self.applying = None;
         self.fetched = None;

@@ -21,16 +21,16 @@ use crate::persist::{Refusal, WriteNumber};
 use crate::planted::planted;
 use crate::raft::{Raft, Role};
 
-/// What an append turned out to be.
+/// The result of an append's consistency check.
 enum Fit {
-    /// It fits, and everything in it is in the log now.
+    /// It matches, and all its entries are now in the log.
     Through(LogIndex),
-    /// The entry before it is missing or another one: look here.
+    /// The preceding entry is missing or has another term. The fields are the conflict hint.
     Not {
         hint_index: LogIndex,
         hint_term: Term,
     },
-    /// No correct leader sends this.
+    /// A protocol violation.
     Nonsense(Misbehaviour),
 }
 
@@ -61,8 +61,8 @@ impl Raft {
         }
     }
 
-    /// A message of a leader: follows it, and promises to keep still. Says whether it is
-    /// this term's leader.
+    /// Handles any message from a leader: follows it, and renews the promise not to vote. Returns
+    /// whether the sender is this term's leader.
     pub(crate) fn hear_leader(
         &mut self,
         from: NodeId,
@@ -104,7 +104,7 @@ impl Raft {
         true
     }
 
-    /// Compares an append with the log, and appends what is new.
+    /// Checks an append against the log, and appends the new entries.
     fn fit(&mut self, append: &AppendEntries) -> Fit {
         let base = self.log.base().index;
         let prev = append.prev_index;
@@ -165,7 +165,7 @@ impl Raft {
         Fit::Through(through)
     }
 
-    /// Drops entries that the leader doesn't have. They can't be committed.
+    /// Truncates entries that conflict with the leader's log. They cannot be committed.
     fn truncate_from(&mut self, from: LogIndex) {
         assert!(from > self.commit, "what is committed stays");
         self.log.truncate_from(from);

@@ -33,21 +33,22 @@ use crate::raft::{Raft, Role};
 use crate::replication::Leader;
 use crate::true_time::TrueTime;
 
-/// A voter's side of the deal.
+/// A follower's promise not to vote for another node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Promise {
-    /// No votes before this.
+    /// No votes are granted before this time.
     until: Instant,
-    /// No votes before this, whatever a leader permits: a former life's promises.
+    /// No votes are granted before this time, even with a ticket: it covers promises made before a
+    /// restart.
     restart_until: Instant,
-    /// The term of the leader that was promised.
+    /// The term of the leader that holds the promise.
     term: Term,
     /// That leader's tickets up to this number are void.
     revoked: u32,
 }
 
 impl Promise {
-    /// A node that was never part of anything promised nothing.
+    /// The state at startup. A fresh node has made no promises.
     pub(crate) fn at_start(config: &Config, now: Instant, fresh: bool) -> Self {
         let until = if fresh || planted!(config, VoteRightAfterRestart) {
             Instant::EPOCH
@@ -62,7 +63,8 @@ impl Promise {
         }
     }
 
-    /// The leader of a term was heard. Each leader's tickets start from the beginning.
+    /// Renews the promise on a message from the leader of `term`. Ticket numbers restart with each
+    /// leader.
     pub(crate) fn renew(&mut self, now: Instant, span: Duration, term: Term, revoked: u32) {
         self.until = self.until.max(now.after(span));
         if term > self.term {
@@ -72,7 +74,7 @@ impl Promise {
         self.revoked = self.revoked.max(revoked);
     }
 
-    /// How much of it has passed isn't known any more.
+    /// Restarts the promises, because the elapsed time is no longer known.
     fn restart_wait(&mut self, now: Instant, span: Duration) {
         if self.until > Instant::EPOCH {
             self.until = now.after(span);
@@ -84,7 +86,7 @@ impl Promise {
 }
 
 impl Raft {
-    /// Whether a promise forbids to vote now, given the old leader's permission if any.
+    /// Whether a promise forbids voting now, given the candidate's transfer ticket, if any.
     pub(crate) fn refuses_votes(&self, ticket: Option<TransferTicket>) -> bool {
         if self.now < self.promise.restart_until {
             return true;
@@ -100,12 +102,12 @@ impl Raft {
         alive && !ticket.is_some_and(|ticket| permits(ticket, term, revoked))
     }
 
-    /// Whether a leader's permission wasn't taken back, as far as this node knows.
+    /// Whether a transfer ticket is unrevoked, as far as this node knows.
     pub(crate) fn permits(&self, ticket: TransferTicket) -> bool {
         permits(ticket, self.promise.term, self.promise.revoked)
     }
 
-    /// How long this node promises to keep still when it hears its leader.
+    /// The duration for which this node promises not to vote after hearing from its leader.
     pub(crate) const fn promise_span(&self) -> Duration {
         self.config.election_timeout_min
     }
@@ -130,14 +132,15 @@ impl Raft {
     }
 }
 
-/// A ticket of a later leader will do as well: it was elected when the one that was promised
-/// to keep still for had no lease any more.
+/// A later leader's ticket is valid too: it was elected only after the lease of the promised leader
+/// had ended.
 fn permits(ticket: TransferTicket, term: Term, revoked: u32) -> bool {
     ticket.term > term || (ticket.term == term && ticket.number > revoked)
 }
 
 impl Raft {
-    /// How long an answer to a round counts, from when it was sent; `None` if not at all.
+    /// The lease duration that a heartbeat reply grants, from when the round was sent; `None` if it
+    /// grants none.
     pub(crate) fn granted_span(&self, promise: Duration) -> Option<Duration> {
         match self.settled_policy() {
             LeasePolicy::Promised => {
@@ -151,7 +154,7 @@ impl Raft {
         }
     }
 
-    /// What a leader's messages say about its lease.
+    /// The lease information for a leader's messages.
     pub(crate) fn lease_grant(&self) -> LeaseGrant {
         let Some(leader) = self.leading() else {
             return LeaseGrant::default();
@@ -170,8 +173,8 @@ impl Raft {
         }
     }
 
-    /// Begins or ends granting: with a round of its own, so that no message of it lacks the
-    /// grant.
+    /// Starts or stops including lease grants in messages. Starting begins a new round, so that all
+    /// messages of that round carry the grant.
     pub(crate) fn refresh_grants(&mut self) {
         let waits_out = matches!(self.settled_policy(), LeasePolicy::WaitOut(_));
         let (now, config) = (self.now, &self.config);
@@ -195,7 +198,7 @@ impl Raft {
         self.refresh_lease();
     }
 
-    /// The policy may be another, or may have become safe to rely on.
+    /// Updates the lease after the policy has changed or become safe to rely on.
     pub(crate) fn refresh_lease_mode(&mut self) {
         self.refresh_grants();
         self.refresh_lease();
@@ -233,7 +236,7 @@ impl Raft {
         }
     }
 
-    /// The wait for old leases is over.
+    /// Ends the wait for old leases, if they have expired.
     pub(crate) fn end_lease_wait(&mut self) {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else {
@@ -313,7 +316,7 @@ impl Raft {
 }
 
 impl Leader {
-    /// Gives the lease up at once; only rounds sent from `round` on can regain it.
+    /// Gives up the lease immediately: the promises and entries so far no longer count toward it.
     pub(crate) fn void_lease(&mut self) {
         for peer in &mut self.peers {
             peer.lease_end = Instant::EPOCH;

@@ -32,16 +32,16 @@ pub struct Inherited {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct LimboIndex {
     keys: BTreeSet<Bytes>,
-    /// From the first key on, up to but without the second; without an end if that is `None`.
+    /// Half-open key ranges; an end of `None` is unbounded.
     ranges: Vec<(Bytes, Option<Bytes>)>,
     everything: bool,
 }
 
-/// Keys after which single keys are no longer told apart.
+/// The maximum number of keys that are tracked individually.
 const KEYS_MAX: usize = 1 << 16;
 
 impl LimboIndex {
-    /// An entry touches one key.
+    /// Records that an entry touches one key.
     pub fn add_key(&mut self, key: Bytes) {
         if self.keys.len() >= KEYS_MAX {
             self.add_everything();

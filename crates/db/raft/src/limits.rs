@@ -5,21 +5,21 @@
 
 use core::time::Duration;
 
-/// Members of one group, learners included. Progress lives in small sorted vectors
-/// and quorums are computed on the stack, which is only right for small groups.
+/// The maximum number of members of a group, including learners. Progress is kept in sorted vectors
+/// and quorums are computed on the stack, which suits only small groups.
 pub const MEMBERS_MAX: usize = 32;
 
 /// The limit on a zone name's length, which is encoded in one byte.
 pub const ZONE_BYTES_MAX: usize = 32;
 
-/// Bytes of one entry's payload that no configuration may exceed, so that a length
-/// always fits the wire format's 32 bits with room to spare.
+/// The hard limit on an entry's payload size, so that a length always fits the wire format's 32
+/// bits with room to spare.
 pub const ENTRY_BYTES_LIMIT: usize = 1 << 30;
 
-/// Bytes of one snapshot chunk that no configuration may exceed.
+/// The hard limit on the size of a snapshot chunk.
 pub const SNAPSHOT_CHUNK_BYTES_LIMIT: usize = 64 << 20;
 
-/// Reads that wait for a quorum round at one node. Each costs some 32 bytes.
+/// The maximum number of reads that wait for a quorum round at one node. Each takes about 32 bytes.
 pub const READS_PENDING_MAX: usize = 1 << 16;
 
 /// Rounds of heartbeats whose send time the leader remembers. A reply to an older round is ignored,
@@ -43,19 +43,20 @@ pub const LEASE_MAX: Duration = Duration::from_secs(60);
 /// late enough to cost little, early enough for two round trips.
 pub const LEASE_RENEWAL_PART: u32 = 3;
 
-/// Entries whose time a leader remembers until they are committed. Beyond that the lease is
-/// a little shorter than it could be.
+/// The maximum number of uncommitted entries whose append time a leader tracks. Beyond that, the
+/// lease is slightly shorter than it could be.
 pub const LEASE_MARKS_MAX: usize = 64;
 
-/// A read lease lasts at most this part of the lease length. A dead holder's lease then expires
+/// A read lease lasts at most this fraction of the lease length. A dead holder's lease then expires
 /// before the leader's own, which cannot be renewed while commits wait for that holder.
 pub const READ_LEASE_PART: u32 = 2;
 
-/// A holder renews its read lease after this part of the lease length, which leaves three eighths
-/// of the length for the round trip.
+/// A holder renews its read lease after this fraction of the lease length, which leaves three
+/// eighths of the length for the round trip.
 pub const READ_LEASE_RENEWAL_PART: u32 = 8;
 
-/// A holder is slow if it takes longer than this part of the lease length to acknowledge an entry.
+/// A holder is slow if it takes longer than this fraction of the lease length to acknowledge an
+/// entry.
 pub const READ_LEASE_LAG_PART: u32 = 4;
 
 /// A slow member gets no read lease until it has kept up for this many lease lengths, so that a

@@ -25,7 +25,7 @@ pub(crate) struct Log {
     // Invariant: indexes and terms both rise strictly.
     runs: VecDeque<(LogIndex, Term)>,
     last: LogIndex,
-    /// The newest entries, in batches that follow each other.
+    /// The newest entries, in consecutive batches.
     // Invariant: together with `open` a suffix of the log, without gaps; none is empty.
     batches: VecDeque<Batch>,
     /// A leader's entries that have not been polled yet.
@@ -35,7 +35,7 @@ pub(crate) struct Log {
     cache_bytes: usize,
 }
 
-/// Entries that came together.
+/// Entries that were appended together.
 #[derive(Clone, Debug)]
 struct Batch {
     first: LogIndex,
@@ -67,7 +67,7 @@ impl Log {
         }
     }
 
-    /// Appends an entry of this leader's own.
+    /// Appends an entry that this leader created.
     pub(crate) fn append(&mut self, entry: Entry) {
         self.extend_runs(&entry);
         let bytes = entry.encoded_len();
@@ -105,7 +105,7 @@ impl Log {
         self.last = entry.index;
     }
 
-    /// Makes what was proposed until now a batch that can be shared.
+    /// Seals the entries proposed so far into a shareable batch.
     fn seal(&mut self) {
         let Some(first) = self.open.first().map(|entry| entry.index) else {
             return;
@@ -187,8 +187,7 @@ impl Log {
         *self = Self::new(base.clone(), base.index, Vec::new());
     }
 
-    /// Forgets bodies before `keep_from`, oldest first and in whole batches, until
-    /// `bytes_max` are left.
+    /// Evicts whole batches before `keep_from`, oldest first, until at most `bytes_max` are cached.
     pub(crate) fn evict(&mut self, keep_from: LogIndex, bytes_max: usize) {
         while self.cache_bytes > bytes_max
             && self
@@ -206,8 +205,8 @@ impl Log {
         }
     }
 
-    /// Cached entries from `from` through `to` at most, `bytes_max` at most but at least
-    /// one, and their bytes. What lies in one batch is shared, not copied.
+    /// Cached entries from `from` up to `to`, and their size: at most `bytes_max`, but at least one
+    /// entry. A range within one batch is shared, not copied.
     pub(crate) fn slice(
         &mut self,
         from: LogIndex,
@@ -237,7 +236,7 @@ impl Log {
         (following.skip(skip).take(count).cloned().collect(), bytes)
     }
 
-    /// How many entries from `from` on fit, and their bytes.
+    /// The number and size of the entries from `from` on that fit the limits.
     fn measure(
         &self,
         batch: usize,
@@ -261,8 +260,8 @@ impl Log {
         (count, bytes)
     }
 
-    /// Cached entries from `from` through `to` at most, as many as can be had without a
-    /// copy: for the state machine.
+    /// As many cached entries from `from` up to `to` as can be returned without copying, for the
+    /// state machine.
     pub(crate) fn run(&mut self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Entries {
         self.seal();
         let last = self.batches[self.batch_at(from)].last();
@@ -355,13 +354,13 @@ impl Log {
         Some(self.runs[run - 1].1)
     }
 
-    /// Whether the log holds this entry; the claim of nothing always fits.
+    /// Whether the log contains this entry. Index zero always matches.
     pub(crate) fn matches(&self, index: LogIndex, term: Term) -> bool {
         index == LogIndex::ZERO || self.term_at(index) == Some(term)
     }
 
-    /// The last place, not after `index`, whose term isn't newer than `term`: two logs
-    /// can't agree between it and `index`. `None` if that lies before the base.
+    /// The highest index up to `index` whose term is not newer than `term`: the two logs cannot
+    /// match after it. `None` if it lies before the base.
     pub(crate) fn backtrack(&self, index: LogIndex, term: Term) -> Option<(LogIndex, Term)> {
         let mut index = index.min(self.last);
         if index < self.base.index {
@@ -379,7 +378,7 @@ impl Log {
         (self.base.term <= term).then_some((self.base.index, self.base.term))
     }
 
-    /// Whether a candidate with this last entry may lead (paper, section 5.4.1).
+    /// Whether a candidate's log is at least as up to date as this one (paper, section 5.4.1).
     pub(crate) fn is_up_to_date(&self, last_index: LogIndex, last_term: Term) -> bool {
         (last_term, last_index) >= (self.last_term(), self.last)
     }
@@ -422,12 +421,12 @@ impl Log {
     }
 }
 
-/// How far `index` is behind `first`.
+/// The distance from `first` to `index`.
 fn offset(first: LogIndex, index: LogIndex) -> usize {
     usize::try_from(index.distance_from(first)).expect("what is in memory can be counted")
 }
 
-/// The memberships of a log, one for each place where they changed.
+/// The memberships in a log, each with the index at which it took effect.
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships {
     /// The base's, then those of entries, in order.
@@ -447,7 +446,7 @@ impl Memberships {
         self.history.push((index, membership));
     }
 
-    /// Takes back what was appended from `from` on; says whether anything was.
+    /// Removes the memberships from `from` on. Returns whether there were any.
     pub(crate) fn truncate_from(&mut self, from: LogIndex) -> bool {
         let kept = self
             .history
@@ -463,17 +462,17 @@ impl Memberships {
         self.history.drain(..before.saturating_sub(1));
     }
 
-    /// The members in effect.
+    /// The effective membership.
     pub(crate) fn current(&self) -> &Arc<Membership> {
         &self.history.last().expect("the base has a membership").1
     }
 
-    /// Where the members in effect came into effect.
+    /// The index at which the effective membership took effect.
     pub(crate) fn index(&self) -> LogIndex {
         self.history.last().expect("the base has a membership").0
     }
 
-    /// The members in effect at an index, not before the base.
+    /// The membership in effect at an index, which must not be before the base.
     pub(crate) fn at(&self, index: LogIndex) -> &Arc<Membership> {
         let after = self
             .history
@@ -482,7 +481,7 @@ impl Memberships {
         &self.history[after - 1].1
     }
 
-    /// Those that came into effect in `(after, through]`.
+    /// The memberships that took effect in `(after, through]`.
     pub(crate) fn between(
         &self,
         after: LogIndex,

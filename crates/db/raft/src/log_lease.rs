@@ -39,14 +39,14 @@ use crate::policy::{LeaseClock, LeasePolicy};
 use crate::raft::{Raft, Role};
 use crate::true_time::TrueTime;
 
-/// When a leader appended what it appended.
+/// The times at which a leader appended its entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogLease {
-    /// Entries that aren't known to be committed, oldest first; some are left out.
+    /// A sample of the entries that are not known to be committed, oldest first.
     marks: VecDeque<Mark>,
-    /// The newest that is.
+    /// The newest committed mark.
     committed: Option<Mark>,
-    /// The newest of all.
+    /// The time of the latest append.
     newest: Instant,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct LogLease {
 struct Mark {
     index: LogIndex,
     at: Instant,
-    /// A true time before which it wasn't appended.
+    /// A lower bound on the true time of the append.
     true_from: Option<u64>,
 }
 
@@ -86,7 +86,7 @@ impl LogLease {
         }
     }
 
-    /// Nothing that was appended until now counts any more.
+    /// Voids the lease: entries appended so far no longer count toward it.
     pub(crate) fn void(&mut self) {
         self.marks.clear();
         self.committed = None;
@@ -94,14 +94,14 @@ impl LogLease {
 }
 
 impl Raft {
-    /// The log grew by entries that were appended before now, and before the true time `by` unless
-    /// that is zero.
+    /// Records that the log grew. Its entries were appended before now, and before the true time
+    /// `by` unless that is zero.
     pub(crate) fn note_appended(&mut self, by: u64) {
         self.appended_at = self.now;
         self.appended_by = (by != 0).then_some(by);
     }
 
-    /// Until when the newest committed entry lets this leader serve.
+    /// The expiry of the lease that the newest committed entry gives this leader.
     pub(crate) fn log_lease_until(&self, policy: LeasePolicy) -> Instant {
         let (Some(leader), LeasePolicy::Log(lease, clock)) = (self.leading(), policy) else {
             return Instant::EPOCH;
@@ -118,7 +118,7 @@ impl Raft {
             .map_or(Instant::EPOCH, |by_interval| by_interval.min(by_drift))
     }
 
-    /// Until when a leader may serve inherited reads that it claimed when it asked for votes.
+    /// The expiry of the inherited reads that this leader claimed in its vote requests.
     pub(crate) fn inherited_until(&self, began: Instant, claim: LeaseClaim) -> Instant {
         let LeasePolicy::Log(lease, _) = self.settled_policy() else {
             return Instant::EPOCH;
@@ -129,7 +129,8 @@ impl Raft {
         began.after(lease.shortened(claim.inherit))
     }
 
-    /// A leader committed more: a policy may be settled now, and the lease is longer.
+    /// Handles an advance of the commit index, which extends the lease and may settle a policy
+    /// change.
     pub(crate) fn log_lease_committed(&mut self, through: LogIndex) {
         let (now, from_receipt) = (self.now, planted!(self.config, LeaseFromReceipt));
         let Role::Leader(leader) = &mut self.role else {
@@ -142,7 +143,7 @@ impl Raft {
         self.refresh_lease_mode();
     }
 
-    /// Appends an entry for the lease's sake when the newest is old.
+    /// Appends an entry to renew the lease, if the newest one is old.
     pub(crate) fn renew_log_lease(&mut self) {
         let (Some(leader), LeasePolicy::Log(lease, _)) = (self.leading(), self.lease_policy())
         else {

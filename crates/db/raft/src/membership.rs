@@ -15,10 +15,10 @@ use crate::limits::MEMBERS_MAX;
 use crate::policy::{LeasePolicy, LeasePolicyError};
 use crate::zones::{ZoneChange, Zones};
 
-/// The members of a group at one position of its log, and how its leaders serve reads.
+/// The members of a group at one position of its log, and its lease policy.
 ///
-/// The lease policy lives here because it needs the same care: in effect from when it is
-/// appended, gone when truncated, kept beside snapshots, changed one step at a time.
+/// The lease policy is stored here because it has the same lifecycle: it takes effect when
+/// appended, is reverted by truncation, is stored with snapshots, and changes one step at a time.
 ///
 /// Joint when `outgoing` is not empty. A node in both `outgoing` and `learners` is a voter that is
 /// being demoted.
@@ -147,7 +147,7 @@ impl Membership {
         Ok(next)
     }
 
-    /// Whether the sets are ones a group can live with.
+    /// Checks that the member sets are valid.
     fn check_shape(&self) -> Result<(), ChangeError> {
         if self.voters.is_empty() {
             return Err(ChangeError::NoVoters);
@@ -164,7 +164,7 @@ impl Membership {
     }
 }
 
-/// A wish to change the members.
+/// A requested membership change.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum MembershipChange {
     /// Add a non-voting member.
@@ -173,7 +173,7 @@ pub enum MembershipChange {
     Promote(NodeId),
     /// Demote a voter to learner.
     Demote(NodeId),
-    /// Take a node out altogether.
+    /// Remove a member.
     Remove(NodeId),
     /// Replace the membership, in one joint step.
     Replace {
@@ -218,15 +218,15 @@ pub enum ChangeError {
     /// No voter would remain.
     #[error("a group needs at least one voter")]
     NoVoters,
-    /// Zero is no node.
+    /// Zero is not a valid node id.
     #[error("node id 0 is reserved")]
     ZeroId,
     /// Too many members.
     #[error("{count} members are more than the {count_max} a group may have")]
     TooMany {
-        /// How many there would be.
+        /// The resulting number of members.
         count: usize,
-        /// How many there may be.
+        /// The limit.
         count_max: usize,
     },
     /// Nothing would change.
@@ -240,7 +240,7 @@ pub enum ChangeError {
         /// The number of zones that a commit must span.
         commit: u8,
     },
-    /// An order that is none.
+    /// The list of preferred zones has duplicates or is too long.
     #[error("each zone stands once in the order of preferred zones, {MEMBERS_MAX} at most")]
     Preference,
     /// The lease policy is invalid.

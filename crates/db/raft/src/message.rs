@@ -39,7 +39,7 @@ pub struct Session(pub u64);
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Round(pub u64);
 
-/// A snapshot at its sender; another snapshot, or one of another node, has another id.
+/// Identifies a snapshot. Ids differ between snapshots and between senders.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct SnapshotId(pub u64);
 
@@ -47,11 +47,11 @@ pub struct SnapshotId(pub u64);
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum Message {
-    /// "Would you vote for me?"
+    /// A pre-vote request.
     RequestPreVote(RequestPreVote) = 1,
-    /// The answer; changes nothing anywhere.
+    /// The reply, which changes no state.
     RequestPreVoteReply(RequestPreVoteReply) = 2,
-    /// "Vote for me."
+    /// A vote request.
     RequestVote(RequestVote) = 3,
     /// The reply; a granted vote must be durable first.
     RequestVoteReply(RequestVoteReply) = 4,
@@ -197,7 +197,7 @@ pub struct AppendEntriesReply {
     pub promise: Duration,
     /// The follower's disk is unfit for a leader.
     pub unfit: bool,
-    /// Whether the entries fit.
+    /// The result of the consistency check.
     pub outcome: AppendOutcome,
 }
 
@@ -273,7 +273,7 @@ pub struct InstallSnapshotReply {
 pub enum SnapshotOutcome {
     /// The follower has the first `offset` bytes; the leader continues from there.
     Received {
-        /// Bytes held.
+        /// The number of bytes stored.
         offset: u64,
     },
     /// The follower's log durably matches the leader's through `index`; the transfer is complete.
@@ -362,7 +362,7 @@ pub struct ReadIndexReply {
 }
 
 impl Message {
-    /// The term the sender speaks for.
+    /// The term that the message carries.
     #[must_use]
     pub const fn term(&self) -> Term {
         match self {

@@ -23,17 +23,17 @@ use crate::progress::{Flow, Peer, Sending};
 use crate::raft::{Raft, Role};
 use crate::snapshot::{Chunk, ChunkRead, Receiving, SnapshotAction};
 
-/// A snapshot that a follower pulls, at the follower.
+/// The follower's state of a delegated snapshot transfer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pulling {
-    /// Who offered it, and will be told.
+    /// The leader that made the offer, and receives the progress reports.
     leader: NodeId,
     session: Session,
     source: NodeId,
     floor: LogIndex,
 }
 
-/// A snapshot that a follower pulls, at its source.
+/// The source's state of a delegated snapshot transfer.
 #[derive(Clone, Debug)]
 pub(crate) struct Pulled {
     by: NodeId,
@@ -47,7 +47,8 @@ pub(crate) struct Pulled {
     since: Instant,
 }
 
-/// The best source for a follower: one in its zone that lacks least, if the leader isn't there.
+/// The best source for a follower: the least lagging member in its zone, unless the leader is in
+/// that zone.
 fn source_for(
     to: NodeId,
     leader: NodeId,
@@ -68,7 +69,7 @@ fn source_for(
 }
 
 impl Raft {
-    /// Begins the snapshots that followers turned out to need: each from the nearest member.
+    /// Starts the pending snapshot transfers, each from the nearest member.
     pub(crate) fn begin_snapshots(&mut self) {
         let floor = self.log.base().index;
         let (now, timeout) = (self.now, self.config.election_timeout_min);
@@ -135,7 +136,8 @@ impl Raft {
         }
     }
 
-    /// The leader names a source. If this node has the snapshot by now, the leader learns it.
+    /// Handles the leader's choice of a source. If the snapshot is no longer needed, acknowledges
+    /// it immediately.
     pub(crate) fn on_snapshot_offer(&mut self, from: NodeId, offer: SnapshotOffer) {
         if offer.term != self.hard_state.term || self.leader() != Some(from) || self.is_leader() {
             return;
@@ -155,7 +157,7 @@ impl Raft {
         self.pull_next();
     }
 
-    /// Asks the source for what follows the bytes held, unless some are being stored.
+    /// Requests the next chunk from the source, unless one is being stored.
     pub(crate) fn pull_next(&mut self) {
         let Some(pulling) = self.pulling else {
             return;
@@ -177,7 +179,7 @@ impl Raft {
         self.outbox.send(pulling.source, question);
     }
 
-    /// A follower pulls a snapshot from this node.
+    /// Handles a follower's request for a chunk.
     pub(crate) fn on_pull_snapshot(&mut self, from: NodeId, question: PullSnapshot) {
         let member = self.memberships.current().contains(from);
         let installing = |it: &Receiving| it.installing;
@@ -239,8 +241,8 @@ impl Raft {
         }
     }
 
-    /// The driver couldn't read a chunk: perhaps a snapshot that isn't kept any more, so from
-    /// the beginning with another one.
+    /// Handles a failed chunk read. The snapshot may have been deleted, so the transfer restarts
+    /// with another one.
     pub(crate) fn pull_failed(&mut self, by: NodeId) {
         let Some(at) = self.pulled.iter().position(|it| it.by == by) else {
             return;
@@ -272,7 +274,7 @@ impl Raft {
         }
     }
 
-    /// A chunk that was pulled.
+    /// Handles a chunk from the source.
     pub(crate) fn on_snapshot_chunk(&mut self, from: NodeId, chunk: SnapshotPiece) {
         let Some(pulling) = self.pulling.filter(|it| it.source == from) else {
             return;
@@ -308,7 +310,7 @@ impl Raft {
 }
 
 impl Pulled {
-    /// Asks the driver for what the follower needs next.
+    /// The action that reads the follower's next chunk.
     const fn next_chunk(&self, config: &Config) -> SnapshotAction {
         SnapshotAction::ReadChunk {
             to: self.by,
@@ -321,7 +323,7 @@ impl Pulled {
 }
 
 impl Sending {
-    /// What a follower is told that gets its snapshot from another member.
+    /// The offer for a follower whose snapshot comes from another member.
     fn offer(&self, term: Term, session: Session, floor: LogIndex) -> Option<SnapshotOffer> {
         Some(SnapshotOffer {
             term,
@@ -331,8 +333,8 @@ impl Sending {
         })
     }
 
-    /// A follower holds so many bytes of what it pulls. Only a new maximum is progress: a pull that
-    /// restarts again and again must fall back to the leader.
+    /// Records how many bytes a pulling follower has stored. Only a new maximum is progress: a pull
+    /// that keeps restarting must fall back to the leader.
     pub(crate) fn pulled(&mut self, now: Instant, offset: u64) {
         if self.offset < offset {
             self.offset = offset;

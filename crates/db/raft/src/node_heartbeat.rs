@@ -42,7 +42,7 @@ impl NodeHeartbeat {
         Ok(Self(bytes))
     }
 
-    /// As it travels.
+    /// The wire encoding.
     #[must_use]
     pub const fn bytes(&self) -> &Bytes {
         &self.0
@@ -85,9 +85,9 @@ pub struct NodeHeartbeats {
     due: Instant,
     /// The quiesced groups that this node leads.
     quiesced: BTreeMap<GroupId, Term>,
-    /// The same as it was last sent, unless it has changed.
+    /// The cached heartbeat that lists them; `None` after a change.
     own: Option<NodeHeartbeat>,
-    /// The last heartbeat of every node that isn't silent.
+    /// The last heartbeat of every live node.
     heard: BTreeMap<NodeId, (Instant, NodeHeartbeat)>,
     events: VecDeque<(GroupId, LivenessEvent)>,
 }

@@ -27,14 +27,13 @@ use crate::planted::planted;
 use crate::policy::{LeaseClock, LeasePolicy};
 use crate::raft::{Raft, Role};
 
-/// The latest end of a lease that this node was told of.
+/// The latest lease expiry that was reported to this node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OldLeases {
     until: Instant,
-    /// No lease that counts here is of a later leader or candidate.
+    /// The highest term of any leader or candidate whose lease is recorded here.
     term: Term,
-    /// When this process started: what was noted before is forgotten. `None` for a node that
-    /// never was part of anything.
+    /// The start of this process, before which all records are lost. `None` for a fresh node.
     started: Option<Instant>,
 }
 
@@ -68,8 +67,8 @@ impl OldLeases {
 }
 
 impl Raft {
-    /// The policies that leaders which this node may follow know: the one in effect where the
-    /// log is committed, and those after it.
+    /// The policies that this node's possible leaders may use: the one in effect at the commit
+    /// index, and all later ones.
     fn policies(&self) -> impl Iterator<Item = LeasePolicy> {
         let (commit, last) = (self.commit, self.log.last_index());
         let before = self.memberships.at(commit).lease;
@@ -77,20 +76,20 @@ impl Raft {
         core::iter::once(before).chain(after.map(|(_, membership)| membership.lease))
     }
 
-    /// What reads may be served by at a leader: safe whichever of its policies a successor
+    /// The policy by which a leader may serve reads: safe whichever of these policies a successor
     /// knows.
     pub(crate) fn settled_policy(&self) -> LeasePolicy {
         let newest = self.memberships.current().lease;
         self.policies().fold(newest, LeasePolicy::both)
     }
 
-    /// The longest lease that any member may hold under any of them.
+    /// The longest lease that any member may hold under any of these policies.
     pub(crate) fn longest_lease(&self) -> Duration {
         let longest = self.policies().map(LeasePolicy::longest).max();
         self.own_length(longest.unwrap_or_default())
     }
 
-    /// A lease's length as this node believes it to be; it believes what the group says.
+    /// The lease length that this node assumes: the group's, except with a planted bug.
     fn own_length(&self, length: Duration) -> Duration {
         if planted!(self.config, MixedLeaseLengths) {
             return length / u32::try_from(self.id.get()).unwrap_or(1).max(1);
@@ -98,7 +97,7 @@ impl Raft {
         length
     }
 
-    /// A leader said that it counts on this node for a while.
+    /// Records a leader's lease grant.
     pub(crate) fn note_grant(&mut self, term: Term, grant: LeaseGrant) {
         if planted!(self.config, OldLeaseOneDeep) && term > self.old.term {
             self.old.until = Instant::EPOCH;
@@ -112,7 +111,8 @@ impl Raft {
         }
     }
 
-    /// What a vote says about old leases; the candidate's own claim is noted after.
+    /// The remaining time of old leases, to report in a vote. The candidate's own claim is recorded
+    /// afterwards.
     pub(crate) fn vote_lease(
         &mut self,
         term: Term,
@@ -127,7 +127,7 @@ impl Raft {
         remaining
     }
 
-    /// What may be left of old leases, as far as this node was told.
+    /// The remaining time of old leases, as far as this node knows.
     fn old_lease(&self, longest: Duration, ticket: Option<TransferTicket>) -> Duration {
         let longest = self.own_length(longest).max(self.longest_lease());
         let void = ticket.is_some_and(|ticket| {
@@ -151,7 +151,7 @@ impl Raft {
             .all(|policy| matches!(policy, LeasePolicy::Log(..)))
     }
 
-    /// What a candidate says about leases. To be asked when the campaign begins.
+    /// A candidate's lease claim. Call it when the campaign begins.
     pub(crate) fn lease_claim(&self, void: bool) -> LeaseClaim {
         let longest = self.longest_lease();
         let LeasePolicy::Log(lease, _) = self.settled_policy() else {
@@ -171,8 +171,8 @@ impl Raft {
         LeaseClaim { longest, inherit }
     }
 
-    /// When leases that entries in this log stand for are over: each was appended before it
-    /// came here.
+    /// The time by which all leases based on this log's entries have expired. Each entry was
+    /// appended by its leader before it arrived here.
     fn log_lease_end(&self) -> Instant {
         let mut longest = Duration::ZERO;
         let mut bounded = true;
@@ -197,7 +197,7 @@ impl Raft {
             .map_or(by_drift, |by_interval| by_drift.min(by_interval))
     }
 
-    /// When a leader that was just elected may commit; a moment in the past or now if at once.
+    /// The time from which a newly elected leader may commit; now or earlier if it need not wait.
     pub(crate) fn old_leases_end(&self, candidate: &Candidate) -> Instant {
         let longest = self.longest_lease();
         let own = self.now.after(self.old_lease(longest, candidate.ticket));
@@ -209,7 +209,7 @@ impl Raft {
         }
     }
 
-    /// A voter told a candidate what is left of old leases.
+    /// Records the remaining time of old leases that a voter reported to this candidate.
     pub(crate) fn hear_old_lease(&mut self, from: NodeId, remaining: Duration) {
         let until = self.now.after(remaining.min(LEASE_MAX));
         if let Role::Candidate(candidate) = &mut self.role
@@ -220,8 +220,7 @@ impl Raft {
         }
     }
 
-    /// Nothing that was measured until now is worth anything: everything that others may have
-    /// begins now, at the latest.
+    /// Discards all earlier clock readings, and assumes that any lease of another node starts now.
     pub(crate) fn forget_old_times(&mut self) {
         let longest = self.longest_lease();
         let until = self.now.after(longest);

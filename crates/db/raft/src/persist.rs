@@ -85,27 +85,26 @@ pub struct Durable {
     last: (Term, LogIndex),
 }
 
-/// A write that was handed out and isn't done.
+/// A write in flight.
 #[derive(Clone, Debug)]
 struct Write {
     number: WriteNumber,
-    /// The last entry of the log that its completion makes durable: falls when the log is
-    /// truncated meanwhile.
+    /// The last log index that its completion makes durable. A truncation lowers it.
     last: LogIndex,
     since: Instant,
 }
 
-/// What is written, what is being written, what isn't handed out yet.
+/// Tracks which state is durable, in flight, or not yet submitted to the disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Persister {
     issued: WriteNumber,
     completed: WriteNumber,
     in_flight: VecDeque<Write>,
-    /// When the newest write was handed out.
+    /// When the newest write was issued.
     newest: Instant,
-    /// The last entry that was handed out.
+    /// The last entry that was submitted to the disk.
     handed: LogIndex,
-    /// The last entry that is on disk, as far as the log still holds it.
+    /// The last durable entry that is still in the log.
     durable: LogIndex,
     hard_state_dirty: bool,
     /// The write that has the newest term and vote.
@@ -147,7 +146,7 @@ impl Persister {
         }
     }
 
-    /// A snapshot's base replaced the log.
+    /// Records that a snapshot's base replaced the log.
     pub(crate) fn reset(&mut self, base: LogBase) {
         self.handed = base.index;
         self.durable = LogIndex::ZERO;
@@ -157,7 +156,7 @@ impl Persister {
         self.base = Some(base);
     }
 
-    /// Makes the next write, if there is anything to write.
+    /// Builds the next write, if there is anything to write.
     pub(crate) fn next_write(
         &mut self,
         now: Instant,
@@ -201,7 +200,7 @@ impl Persister {
         })
     }
 
-    /// Takes a completion: returns whether more of the log is durable.
+    /// Handles a completion. Returns whether the durable index advanced.
     pub(crate) fn complete(&mut self, durable: &Durable, log: &Log) -> bool {
         assert!(
             durable.number > self.completed,
@@ -267,7 +266,7 @@ impl Persister {
         self.in_flight.front().map(|write| write.since)
     }
 
-    /// How long nothing has been written; zero while something is.
+    /// The time since the last write was issued; zero while one is in flight.
     pub(crate) fn idle(&self, now: Instant) -> Duration {
         if self.in_flight.is_empty() {
             now.since(self.newest)
@@ -312,7 +311,7 @@ impl Free for SnapshotOffer {}
 impl Free for PullSnapshot {}
 impl Free for SnapshotPiece {}
 
-/// A reply that could promise something, made so that it doesn't.
+/// A reply of a type that can carry a promise, constructed so that it carries none.
 #[derive(Debug)]
 pub(crate) struct Refusal(Message);
 
@@ -325,7 +324,7 @@ impl From<Refusal> for Message {
 }
 
 impl Refusal {
-    /// A vote that isn't given.
+    /// A denied vote.
     pub(crate) fn vote(term: Term) -> Self {
         Self(
             RequestVoteReply {
@@ -337,7 +336,7 @@ impl Refusal {
         )
     }
 
-    /// Entries that don't fit.
+    /// A rejected append.
     pub(crate) fn append(reply: AppendEntriesReply) -> Self {
         assert!(
             matches!(reply.outcome, AppendOutcome::Rejected { .. }),
@@ -346,7 +345,7 @@ impl Refusal {
         Self(reply.into())
     }
 
-    /// News about chunks of a snapshot, which are worthless until installed.
+    /// A progress report on snapshot chunks, which promises nothing before the installation.
     pub(crate) fn snapshot(reply: InstallSnapshotReply) -> Self {
         assert!(
             matches!(reply.outcome, SnapshotOutcome::Received { .. }),
@@ -356,7 +355,7 @@ impl Refusal {
     }
 }
 
-/// A message that may leave once a certain write is done.
+/// A message that may be sent only after a certain write has completed.
 pub(crate) trait Promising: Into<Message> {}
 
 impl Promising for RequestVote {}
@@ -372,7 +371,7 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// Sends what promises nothing.
+    /// Sends a message that does not depend on a write.
     pub(crate) fn send(&mut self, to: NodeId, message: impl Free) {
         let message = message.into();
         self.ready.push_back(Envelope { to, message });
@@ -401,7 +400,7 @@ impl Outbox {
         self.held.push_back((after, Envelope { to, message }));
     }
 
-    /// Lets out what waited for a completion. Only a [`Durable`] gets here.
+    /// Releases the messages that waited for a write. It requires a [`Durable`] as proof.
     pub(crate) fn release(&mut self, durable: &Durable) {
         // Mostly everything up to some point; an acknowledgement of old entries may
         // stand behind one of newer entries.

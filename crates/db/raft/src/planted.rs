@@ -8,7 +8,7 @@
 #[cfg(feature = "planted")]
 use stdx::Prng;
 
-/// A bug that some implementation of Raft had, or might well have.
+/// A bug that a Raft implementation has had, or plausibly could have.
 #[cfg(feature = "planted")]
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum PlantedBug {
@@ -24,7 +24,7 @@ pub enum PlantedBug {
     LeaseKeptOnTransfer,
     /// The lease is measured from the arrival of a reply.
     LeaseFromReceipt,
-    /// A node that restarted votes at once, whatever it promised before.
+    /// A restarted node votes immediately, ignoring its earlier promises.
     VoteRightAfterRestart,
     /// Reads are answered before the term's first entry is committed.
     ReadBeforeNoop,
@@ -36,7 +36,7 @@ pub enum PlantedBug {
     LearnerCounted,
     /// Entries are appended without the log consistency check.
     NoPrevCheck,
-    /// Entries that contradict the leader's stay.
+    /// Entries that conflict with the leader's are not truncated.
     ConflictKept,
     /// A heartbeat commits entries that were never matched against the leader's log.
     HeartbeatCommitsUnmatched,
@@ -138,13 +138,13 @@ impl PlantedBug {
                 && matches!(bug, Self::JointNeedsOneSide | Self::ChangeBeforeOwnTerm)
     }
 
-    /// One of them.
+    /// A random bug.
     pub fn draw(prng: &mut Prng) -> Self {
         Self::ALL[prng.index(Self::ALL.len())]
     }
 }
 
-/// Whether a bug is to be shown; the constant `false` without the feature.
+/// Whether a planted bug is enabled; the constant `false` without the feature.
 #[cfg(feature = "planted")]
 macro_rules! planted {
     ($config:expr, $bug:ident) => {

@@ -63,7 +63,7 @@ impl LeasePolicy {
         Ok(())
     }
 
-    /// Length and drift, where the group has them.
+    /// The lease length and drift, if the policy has them.
     #[must_use]
     pub const fn lease(self) -> Option<Lease> {
         match self {
@@ -80,7 +80,7 @@ impl LeasePolicy {
         }
     }
 
-    /// What may be served by while it isn't known which of two policies a successor knows.
+    /// The policy that is safe to serve by while a successor may know either of two.
     pub(crate) fn both(self, other: Self) -> Self {
         match (self, other) {
             (one, other) if one == other => one,
@@ -98,7 +98,7 @@ impl LeasePolicy {
     }
 }
 
-/// Why a policy makes no sense.
+/// Why a lease policy is invalid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum LeasePolicyError {
     /// See [`LEASE_MIN`] and [`LEASE_MAX`].

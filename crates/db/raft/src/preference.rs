@@ -12,13 +12,13 @@ use stdx::{Instant, NodeId};
 use crate::membership::Membership;
 use crate::progress::{PeerProgress, ProgressState};
 
-/// Entries that a successor may lack: it gets them before it takes over.
+/// The maximum lag of a successor, in entries. It catches up before it takes over.
 const LAG_MAX: u64 = 1_000;
 
 /// A leader's observations of voters in more preferred zones. Must be reset when it stops leading.
 #[derive(Clone, Debug, Default)]
 pub struct Preference {
-    /// Since when each was fit to lead at every look.
+    /// The time since which each voter has been continuously eligible.
     fit: BTreeMap<NodeId, Instant>,
 }
 
@@ -118,7 +118,7 @@ mod tests {
         }
     }
 
-    /// Looks each second from `from` to `to` at a leader that hears these followers.
+    /// Runs a check every second from `from` to `to`, at a leader that hears from these followers.
     fn looks(
         preference: &mut Preference,
         own: u64,
@@ -172,7 +172,7 @@ mod tests {
         );
     }
 
-    /// Whether a better placed voter takes over after ten seconds in which it was like this.
+    /// Whether a voter in a more preferred zone takes over after ten seconds in this state.
     fn is_fit(change: impl Fn(&mut PeerProgress, Instant)) -> bool {
         let mut preference = Preference::default();
         let taken = (0..=10).find_map(|second| {

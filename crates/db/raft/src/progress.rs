@@ -32,7 +32,7 @@ pub struct PeerProgress {
     pub id: NodeId,
     /// Whether its vote counts.
     pub voter: bool,
-    /// Its stay in the group.
+    /// Its membership session.
     pub session: Session,
     /// The last durable index that matches the leader's log.
     pub matched: LogIndex,
@@ -48,7 +48,7 @@ pub struct PeerProgress {
     pub unfit: bool,
 }
 
-/// In which halves of a configuration a node votes.
+/// The halves of a joint configuration in which a node votes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Seat {
     pub(crate) incoming: bool,
@@ -61,7 +61,7 @@ impl Seat {
     }
 }
 
-/// A follower at its leader.
+/// The leader's state for one follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
@@ -71,18 +71,18 @@ pub(crate) struct Peer {
     pub(crate) matched: LogIndex,
     pub(crate) next: LogIndex,
     pub(crate) flow: Flow,
-    /// The newest round it answered.
+    /// The newest heartbeat round that it acknowledged.
     pub(crate) acked_round: Round,
-    /// Until when its promise not to elect another counts.
+    /// The expiry of its promise not to vote, as the leader counts it.
     pub(crate) lease_end: Instant,
     pub(crate) last_heard: Instant,
-    /// It said that its disk is in no state to lead with.
+    /// It reports that its disk is unfit for a leader.
     pub(crate) unfit: bool,
-    /// The commit index it was told.
+    /// The last commit index sent to it.
     pub(crate) commit_told: LogIndex,
-    /// Reads there wait for this one.
+    /// The index that its pending reads wait for.
     pub(crate) awaited: LogIndex,
-    /// When entries were last sent, and in which round: to notice that they got lost.
+    /// When entries were last sent, and in which round, to detect their loss.
     pub(crate) sent_at: Instant,
     pub(crate) sent_round: Round,
     /// Entries are being read from disk for it.
@@ -134,7 +134,7 @@ impl Inflight {
 /// A snapshot being sent to a follower.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sending {
-    /// Which one; chosen by the driver with its first chunk.
+    /// The snapshot, which the driver chooses with the first chunk.
     pub(crate) snapshot: Option<(SnapshotId, LogBase)>,
     /// Bytes that the follower holds.
     pub(crate) offset: u64,
@@ -144,9 +144,9 @@ pub(crate) struct Sending {
     pub(crate) since: Instant,
     /// Its sender has not been chosen yet.
     pub(crate) undecided: bool,
-    /// The member that the follower gets it from, if not from here.
+    /// The member that sends the snapshot, if it is delegated.
     pub(crate) source: Option<NodeId>,
-    /// When the follower last got something from there.
+    /// When the delegated transfer last made progress.
     pub(crate) moved: Instant,
 }
 

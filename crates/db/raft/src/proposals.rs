@@ -14,7 +14,7 @@ use crate::raft::Proposed;
 /// The outcome of a proposal whose index is about to be applied, with its waiter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fate<W> {
-    /// This is its entry.
+    /// The proposal was committed.
     Committed(W),
     /// Another entry was committed at its index, so it will never be executed.
     Displaced(W),
@@ -23,7 +23,7 @@ pub enum Fate<W> {
 /// One member's unapplied proposals, each with its waiter.
 #[derive(Clone, Debug)]
 pub struct Proposals<W> {
-    /// By index.
+    /// Ordered by index.
     waiting: VecDeque<(Proposed, W)>,
     unknown: VecDeque<W>,
 }

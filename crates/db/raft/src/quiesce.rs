@@ -31,7 +31,7 @@ pub enum LivenessEvent {
     Vouched {
         /// The leader.
         leader: NodeId,
-        /// In which term.
+        /// Its term.
         term: Term,
     },
     /// The leader's node heartbeat no longer covers the group.
@@ -50,7 +50,8 @@ pub enum LivenessEvent {
 pub(crate) struct Idleness {
     /// The time of the last activity.
     stirred: Instant,
-    /// The round in which something last changed: who answers a later one knows what is committed.
+    /// The round of the last change. A follower that acknowledges a later one knows the commit
+    /// index.
     pub(crate) changed: Round,
     /// While it is quiesced: the followers that are alive.
     company: Option<Vec<NodeId>>,

@@ -64,7 +64,7 @@ pub(crate) fn zones_value<'a>(
         .map_or(0, |(_, value)| value)
 }
 
-/// The same by its definition.
+/// A naive implementation of `majority_value`, as a reference.
 #[must_use]
 pub fn majority_value_naive(values: &[u64]) -> u64 {
     values
@@ -82,7 +82,7 @@ pub enum Tally {
     Won,
     /// A quorum is no longer possible.
     Lost,
-    /// Neither yet.
+    /// The election is undecided.
     Open,
 }
 

@@ -48,23 +48,23 @@ pub struct Raft {
     pub(crate) config: Config,
     pub(crate) id: NodeId,
     pub(crate) prng: Prng,
-    /// The latest time an input carried: time never runs backwards here.
+    /// The latest time of any input. It never decreases.
     pub(crate) now: Instant,
     pub(crate) hard_state: HardState,
     pub(crate) log: Log,
-    /// Where a log ended that this node gave up, by term and index.
+    /// The last term and index of a log that this node discarded.
     pub(crate) given_up: (Term, LogIndex),
     pub(crate) memberships: Memberships,
     /// Invariant: `applied <= handed <= commit <= log.last_index()`.
     pub(crate) commit: LogIndex,
-    /// The last entry handed out for application.
+    /// The last entry returned to the driver for applying.
     pub(crate) handed: LogIndex,
     pub(crate) applied: LogIndex,
     pub(crate) role: Role,
     pub(crate) promise: Promise,
     pub(crate) old: OldLeases,
-    /// When the log last grew, by this node's clock, and a true time by which it had, if it
-    /// is known. Whatever is in the log was appended by its leader before.
+    /// When the log last grew, by this node's clock, and an upper bound in true time, if known.
+    /// Every entry in the log was appended by its leader before then.
     pub(crate) appended_at: Instant,
     pub(crate) appended_by: Option<u64>,
     pub(crate) true_clock: TrueClock,
@@ -75,9 +75,9 @@ pub struct Raft {
     pub(crate) fetches: Fetches,
     pub(crate) snapshot_actions: VecDeque<SnapshotAction>,
     pub(crate) receiving: Option<Receiving>,
-    /// Another member sends it, not the leader.
+    /// The snapshot that this node pulls from a member other than the leader.
     pub(crate) pulling: Option<Pulling>,
-    /// Who pulls a snapshot from this node.
+    /// The snapshots that other members pull from this node.
     pub(crate) pulled: Vec<Pulled>,
     pub(crate) events: VecDeque<Event>,
     pub(crate) disk: DiskHealth,
@@ -85,7 +85,7 @@ pub struct Raft {
     pub(crate) vouched: Option<(Term, NodeId)>,
 }
 
-/// The part a node plays, with what it needs for that part and nothing else.
+/// A node's role, with the state specific to that role.
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
     Follower(Follower),
@@ -195,7 +195,7 @@ impl Raft {
         end.max(self.given_up)
     }
 
-    /// A message of another member arrived.
+    /// Handles a message from another member.
     pub fn on_message(&mut self, now: Instant, from: NodeId, message: Message) {
         self.advance_clock(now);
         if !matches!(message, Message::AppendEntriesReply(_)) {
@@ -379,7 +379,7 @@ impl Raft {
         self.hard_state.vote
     }
 
-    /// The part this node plays.
+    /// This node's role.
     #[must_use]
     pub const fn role(&self) -> RoleKind {
         match self.role {
@@ -448,7 +448,7 @@ impl Raft {
         self.memberships.current()
     }
 
-    /// The followers, if this node leads; else nothing.
+    /// The followers' progress; empty unless this node leads.
     #[must_use]
     pub fn progress(&self) -> Vec<PeerProgress> {
         let Role::Leader(leader) = &self.role else {
@@ -494,7 +494,7 @@ impl Raft {
         self.emit(Event::Misbehaved { peer, what });
     }
 
-    /// Appends an entry of this leader's own term.
+    /// Appends an entry in this leader's term.
     pub(crate) fn append_own(&mut self, payload: Payload) -> Proposed {
         let term = self.hard_state.term;
         let index = self.log.last_index().next();
@@ -527,7 +527,7 @@ impl Raft {
         self.now = self.now.max(now);
     }
 
-    /// Compares the sender's term with ours; says whether to look at the message at all.
+    /// Compares the sender's term with this node's. Returns whether to process the message.
     fn check_term(&mut self, from: NodeId, message: &Message) -> bool {
         let term = message.term();
         if term <= self.hard_state.term {

@@ -31,10 +31,10 @@ use crate::replication::Leader;
 /// The limit on a leader's read rounds in flight, not counting heartbeats.
 const READ_ROUNDS_MAX: usize = 8;
 
-/// Who waits for a read.
+/// The originator of a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reader {
-    /// This node's owner.
+    /// A read on this node.
     Local(ReadToken),
     /// Another node's batch.
     Remote { node: NodeId, batch: u64 },
@@ -43,9 +43,9 @@ pub(crate) enum Reader {
 /// Reads at a leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaderReads {
-    /// They wait for the next round.
+    /// Reads that wait for the next round.
     forming: Vec<Reader>,
-    /// They wait for a quorum to answer theirs, oldest first.
+    /// Rounds that wait for a quorum, with their reads, oldest first.
     asked: VecDeque<Asked>,
     asked_count: usize,
 }
@@ -57,10 +57,10 @@ struct Asked {
     readers: Vec<Reader>,
 }
 
-/// Reads that any node has.
+/// The pending reads of a node in any role.
 #[derive(Clone, Debug)]
 pub(crate) struct Readers {
-    /// Confirmed: they wait until this node has applied their index.
+    /// Confirmed reads that wait until this node has applied their index.
     // Invariant: indexes never fall, except between leaders, which costs only waiting.
     confirmed: VecDeque<(LogIndex, ReadToken)>,
     /// At a follower: to be forwarded with the next poll.
@@ -90,7 +90,7 @@ impl Readers {
         }
     }
 
-    /// A number for a request to the leader.
+    /// The next serial number for a request to the leader.
     pub(crate) const fn next_serial(&mut self) -> u64 {
         self.next_batch += 1;
         self.next_batch - 1
@@ -153,7 +153,7 @@ impl Raft {
         }
     }
 
-    /// Whether this leader may answer at once.
+    /// Whether this leader may confirm a read without a heartbeat round.
     fn leads_for_sure(&self) -> bool {
         let alone = self.lease_until().is_some_and(|until| self.now < until);
         self.read_floor().is_some() && (alone || planted!(self.config, ReadWithoutRound))
@@ -200,7 +200,7 @@ impl Raft {
         }
     }
 
-    /// Answers what a quorum has confirmed.
+    /// Completes the reads whose round a quorum has acknowledged.
     pub(crate) fn confirm_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -228,7 +228,7 @@ impl Raft {
         }
     }
 
-    /// The read may be served from `index` on, wherever that is applied.
+    /// Confirms a read: its node may serve it once it has applied `index`.
     fn confirm(&mut self, index: LogIndex, reader: Reader) {
         match reader {
             Reader::Remote { node, batch } => {
@@ -242,7 +242,7 @@ impl Raft {
         }
     }
 
-    /// More is applied: some reads may be served.
+    /// Releases the reads whose index is now applied.
     pub(crate) fn answer_applied_reads(&mut self) {
         while let Some(&(index, token)) = self.readers.confirmed.front()
             && index <= self.applied
@@ -268,7 +268,7 @@ impl Raft {
         self.emit(Event::ReadFailed { token, reason });
     }
 
-    /// Nothing a former leader was asked can be answered by it any more.
+    /// Fails the pending reads of a leader that has stepped down.
     pub(crate) fn fail_leader_reads(&mut self, reads: LeaderReads) {
         let asked = reads.asked.into_iter().flat_map(|asked| asked.readers);
         for reader in asked.chain(reads.forming) {
@@ -279,7 +279,7 @@ impl Raft {
         }
     }
 
-    /// The leader that was asked may never answer.
+    /// Fails the forwarded reads, because the leader has changed or is lost.
     pub(crate) fn fail_forwarded_reads(&mut self) {
         let forwarded = mem::take(&mut self.readers.forwarded);
         let tokens = forwarded.into_iter().flat_map(|forwarded| forwarded.tokens);

@@ -65,7 +65,7 @@ pub enum ReadLeaseMessage {
         /// The leader's commit index.
         floor: LogIndex,
     },
-    /// The leader takes a lease back.
+    /// The leader revokes a lease.
     Revoke {
         /// The leader's term.
         term: Term,
@@ -151,7 +151,7 @@ impl Raft {
         Some(ReadLease { until, through })
     }
 
-    /// A read lease message of another member arrived.
+    /// Handles a read lease message from another member.
     pub fn on_read_lease_message(&mut self, now: Instant, from: NodeId, message: ReadLeaseMessage) {
         self.now = self.now.max(now);
         let own_term = self.hard_state.term;
@@ -193,7 +193,7 @@ impl Raft {
         self.read_leases.outbox.pop_front()
     }
 
-    /// The index that a read arriving now must see at most, if a read lease is valid.
+    /// The read index that a valid read lease provides: no later entry is committed.
     pub(crate) fn leased_read_index(&self) -> Option<LogIndex> {
         let lease = self.read_lease()?;
         (self.now < lease.until).then_some(lease.through)

@@ -77,7 +77,7 @@ impl Raft {
         Ok(self.append_own(Payload::Membership(Arc::new(next))))
     }
 
-    /// Members that were appended are in effect at once.
+    /// Adopts a membership, which takes effect as soon as it is appended.
     pub(crate) fn adopt_membership(&mut self, index: LogIndex, membership: Arc<Membership>) {
         self.memberships.push(index, Arc::clone(&membership));
         self.emit(Event::MembershipChanged { index, membership });
@@ -90,7 +90,7 @@ impl Raft {
         self.review_holders();
     }
 
-    /// Makes a leader's followers those of the members in effect.
+    /// Updates a leader's followers to match the effective membership.
     pub(crate) fn seat_peers(&mut self) {
         let members = Arc::clone(self.memberships.current());
         let seat = |id| Seat {
@@ -129,7 +129,8 @@ impl Raft {
         }
     }
 
-    /// What a leader does about members when more is committed.
+    /// Continues a membership change after a commit: leaves a joint configuration, or gives up
+    /// leadership if this leader was removed.
     pub(crate) fn after_commit(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -147,7 +148,7 @@ impl Raft {
         }
     }
 
-    /// Whether this leader took itself out, and that is committed.
+    /// Whether this leader's own removal is committed.
     pub(crate) fn is_leader_removed(&self) -> bool {
         self.is_leader()
             && self.memberships.index() <= self.commit

@@ -33,12 +33,12 @@ use crate::read::LeaderReads;
 use crate::rounds::{Rounds, next_heartbeat};
 use crate::transfer::Transfers;
 
-/// Orders the log.
+/// The state of a leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
-    /// The others, in order of their ids.
+    /// The other members, ordered by id.
     pub(crate) peers: Vec<Peer>,
-    /// Where this node itself votes.
+    /// The halves of the configuration in which this node votes.
     pub(crate) seat: Seat,
     /// The first entry of its term.
     pub(crate) term_start: LogIndex,
@@ -46,20 +46,20 @@ pub(crate) struct Leader {
     pub(crate) heartbeat_at: Instant,
     /// There may be something to send.
     pub(crate) dirty: bool,
-    /// When followers are told what is committed, if no entries bring it before.
+    /// When to send the commit index separately, unless entries carry it earlier.
     pub(crate) tell_at: Option<Instant>,
     /// Bytes of entries of its own term that aren't committed.
     pub(crate) uncommitted_bytes: usize,
     pub(crate) lease_until: Instant,
-    /// Only answers to rounds from here on count for the lease.
+    /// Only replies to this round or later ones count toward the lease.
     pub(crate) lease_from: Round,
-    /// Messages grant a lease, and answers to them count.
+    /// Messages carry a lease grant, and their replies count toward the lease.
     pub(crate) granting: bool,
     pub(crate) log_lease: LogLease,
     pub(crate) holders: Holders,
-    /// Nothing is committed before: an earlier leader may have a lease.
+    /// Commits are deferred until this time, because an earlier leader may have a lease.
     pub(crate) commit_from: Instant,
-    /// Until then reads may be served before anything is committed.
+    /// The expiry of inherited reads, which may be served before the first commit.
     pub(crate) inherit_until: Instant,
     pub(crate) transfers: Transfers,
     pub(crate) reads: LeaderReads,
@@ -117,8 +117,8 @@ impl Leader {
         incoming.min(half(|seat| seat.outgoing, false))
     }
 
-    /// The highest index that enough zones have, in both halves if joint; no limit where a
-    /// majority is enough.
+    /// The highest index that enough zones have, in both halves if joint. Unbounded if a majority
+    /// suffices.
     fn spanned(&self, own_id: NodeId, own: u64, members: &Membership) -> u64 {
         let zones = &members.zones;
         if zones.commit <= 1 {
@@ -143,7 +143,7 @@ impl Leader {
         }
     }
 
-    /// When the leader has something to do.
+    /// The leader's next timer deadline.
     pub(crate) fn wake_at(&self) -> Instant {
         let mut at = self
             .heartbeat_at
@@ -180,7 +180,7 @@ impl Raft {
         self.refresh_lease_mode();
     }
 
-    /// Gives up what only a leader has.
+    /// Releases the leader's state when it steps down.
     pub(crate) fn stop_leading(&mut self, leader: Leader) {
         if leader.lease_until > Instant::EPOCH {
             self.emit(Event::LeaseChanged { until: None });
@@ -192,7 +192,7 @@ impl Raft {
         }
     }
 
-    /// The leader's clock: heartbeats, and looking whether it should lead at all.
+    /// Handles the leader's timer: sends heartbeats, and checks whether to step down.
     pub(crate) fn on_leader_timeout(&mut self) {
         self.end_lease_wait();
         self.expire_read_leases();
@@ -312,8 +312,8 @@ impl Raft {
         self.continue_transfer(from);
     }
 
-    /// What every reply of a follower means, whatever it is about: it lives, and it
-    /// followed this leader when the round was sent. Says whether the reply counts.
+    /// Handles what every follower reply implies: the follower is alive, and followed this leader
+    /// when the round was sent. Returns whether to process the reply.
     pub(crate) fn hear_follower(
         &mut self,
         from: NodeId,
@@ -401,7 +401,7 @@ impl Raft {
         self.after_commit();
     }
 
-    /// Moves the commit index, at a leader or a follower.
+    /// Advances the commit index, at a leader or a follower.
     pub(crate) fn commit_to(&mut self, index: LogIndex) {
         assert!(
             index <= self.log.last_index(),
@@ -436,8 +436,8 @@ impl Raft {
         self.log.evict(safe.next(), self.config.log_cache_bytes);
     }
 
-    /// Entries for a follower came from disk, or can't be had: then the next heartbeat tries
-    /// again, or finds that they are compacted.
+    /// Handles entries fetched from disk for a follower. After a failure, the next heartbeat
+    /// retries, or finds that they are compacted.
     pub(crate) fn on_peer_entries_fetched(&mut self, fetched: Fetched) {
         self.refresh_grants();
         let lease = self.lease_grant();
@@ -493,7 +493,7 @@ impl Raft {
 }
 
 impl Peer {
-    /// Entries fitted. Says whether more of the log is matched.
+    /// Handles an accepted append. Returns whether the match index advanced.
     fn on_accepted(
         &mut self,
         matched: LogIndex,
@@ -525,7 +525,7 @@ impl Peer {
         advanced
     }
 
-    /// The entry before those that were sent is missing or another one.
+    /// Handles a rejected append: the preceding entry is missing or has another term.
     fn on_rejected(
         &mut self,
         log: &Log,
@@ -548,7 +548,7 @@ impl Peer {
     }
 }
 
-/// All it takes to send to one follower.
+/// The context for sending to one follower.
 struct Sender<'a> {
     config: &'a Config,
     log: &'a mut Log,
@@ -561,12 +561,12 @@ struct Sender<'a> {
     round: Round,
     revoked: u32,
     lease: LeaseGrant,
-    /// Whether followers are told what is committed without entries.
+    /// Whether to send the commit index even without entries.
     tells: bool,
 }
 
 impl Sender<'_> {
-    /// Says whether more is committed than the follower was told.
+    /// Sends to one follower. Returns whether a commit index update for it is still pending.
     fn send(&mut self, peer: &mut Peer) -> bool {
         let last = self.log.last_index();
         while peer.may_send(self.config) && peer.fetch.is_none() {
@@ -626,7 +626,7 @@ impl Sender<'_> {
         self.transmit(peer, prev_index, prev_term, entries);
     }
 
-    /// Says "I lead, and this is committed", and claims only what certainly matches.
+    /// Sends a heartbeat with the commit index. It refers only to entries that are known to match.
     fn heartbeat(&mut self, peer: &mut Peer) {
         peer.heartbeat_due = false;
         peer.commit_told = peer.commit_told.max(self.commit.min(peer.matched));

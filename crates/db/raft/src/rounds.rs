@@ -37,7 +37,7 @@ impl Rounds {
         self.current
     }
 
-    /// When the first message of a round was sent; `None` if that is long ago.
+    /// When the first message of a round was sent; `None` if the round is no longer tracked.
     pub(crate) fn sent_at(&self, round: Round) -> Option<Instant> {
         let age = usize::try_from(self.current.0.checked_sub(round.0)?).ok()?;
         let at = self.sent.len().checked_sub(age + 1)?;
@@ -45,8 +45,8 @@ impl Rounds {
     }
 }
 
-/// When the next round of heartbeats begins. The groups of a node have theirs at the same moments, so that it wakes once for
-/// all of them, and one frame to each other node takes them.
+/// The start of the next heartbeat round. Rounds are aligned across a node's groups, so that the
+/// node wakes once for all of them and sends one frame to each peer.
 pub(crate) fn next_heartbeat(now: Instant, interval: Duration) -> Instant {
     let interval = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
     let rounds = now.as_nanos() / interval + 1;

@@ -35,7 +35,7 @@ pub enum SnapshotAction {
         snapshot: Option<SnapshotId>,
         /// The chunk's offset.
         offset: u64,
-        /// How long it may be.
+        /// The chunk's maximum size.
         bytes_max: usize,
         /// The minimum index of a usable snapshot.
         floor: LogIndex,
@@ -111,22 +111,22 @@ pub enum SnapshotFailure {
 /// A snapshot being received.
 #[derive(Clone, Debug)]
 pub(crate) struct Receiving {
-    /// The leader, who is told how far it is.
+    /// The leader, which receives the progress reports.
     from: NodeId,
     pub(crate) snapshot: SnapshotId,
     pub(crate) base: LogBase,
-    /// Bytes that the driver holds.
+    /// The number of bytes stored.
     pub(crate) held: u64,
     /// The driver is storing a chunk; whether it is the last one.
     storing: Option<bool>,
     pub(crate) installing: bool,
-    /// What the next reply has to repeat.
+    /// The request fields that the next reply echoes.
     session: Session,
     round: Round,
 }
 
 impl Receiving {
-    /// Nothing more can be taken at the moment.
+    /// Whether further chunks must wait for the driver.
     pub(crate) const fn is_busy(&self) -> bool {
         self.installing || self.storing.is_some()
     }
@@ -143,7 +143,7 @@ pub(crate) struct Chunk {
 }
 
 impl Sending {
-    /// Asks the driver for what the follower needs next.
+    /// The action that reads the follower's next chunk.
     pub(crate) fn next_chunk(
         &mut self,
         to: NodeId,
@@ -219,7 +219,7 @@ impl Raft {
         self.outbox.send(chunk.to, message);
     }
 
-    /// What a snapshot at an applied index stands for.
+    /// The log base of a snapshot taken at an applied index.
     pub(crate) fn base_at(&self, index: LogIndex) -> Option<LogBase> {
         if index > self.applied {
             return None;
@@ -325,7 +325,7 @@ impl Raft {
         self.take_chunk(from, session, round, chunk);
     }
 
-    /// Stores a chunk that follows the ones held; `leader` is told how far it is.
+    /// Stores the next chunk. Progress is reported to `leader`.
     pub(crate) fn take_chunk(
         &mut self,
         leader: NodeId,
@@ -382,8 +382,9 @@ impl Raft {
         });
     }
 
-    /// Whether everything a snapshot stands for is committed here. Where its last entry is
-    /// in the log, the log through there is the leader's, which committed it.
+    /// Whether everything that a snapshot covers is committed here. If the log contains the
+    /// snapshot's last entry, it matches the leader's committed log, so the commit index advances
+    /// to that entry.
     pub(crate) fn is_needless(&mut self, base: &LogBase) -> bool {
         if planted!(self.config, SnapshotOverNewer) {
             return false;
@@ -409,7 +410,7 @@ impl Raft {
         self.acknowledge_installed(to, session, round, snapshot, base.index);
     }
 
-    /// Tells the leader that everything through an index is here, once it is durable.
+    /// Acknowledges everything through an index to the leader, once it is durable.
     pub(crate) fn acknowledge_installed(
         &mut self,
         to: NodeId,

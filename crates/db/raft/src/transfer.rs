@@ -23,7 +23,7 @@ use crate::replication::Leader;
 /// The transfers of one leader in one term.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transfers {
-    /// Tickets given out; each has the next number.
+    /// The number of tickets issued, which is also the latest ticket's number.
     number: u32,
     revoked: u32,
     active: Option<Transfer>,
@@ -115,7 +115,7 @@ impl Raft {
         self.continue_transfer(to);
     }
 
-    /// Tells the target to campaign if it has everything.
+    /// Tells the target to campaign once it has caught up.
     pub(crate) fn continue_transfer(&mut self, from: NodeId) {
         let last = self.log.last_index();
         let Role::Leader(leader) = &self.role else {
@@ -150,7 +150,7 @@ impl Raft {
         }
     }
 
-    /// Gives up a transfer that takes too long; asks again where the request may be lost.
+    /// Aborts a transfer that has timed out, or resends a request that may have been lost.
     pub(crate) fn tick_transfer(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;

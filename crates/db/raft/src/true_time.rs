@@ -14,9 +14,9 @@ use crate::limits::DRIFT_PPM_MAX;
 /// Bounds of the true time, in nanoseconds since an epoch that all nodes agree on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TrueTime {
-    /// Not earlier than this.
+    /// The lower bound.
     pub earliest: u64,
-    /// Not later than this.
+    /// The upper bound.
     pub latest: u64,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct TrueClock {
     drift_ppm: u32,
 }
 
-/// A reading says nothing about a moment so much later.
+/// The age after which a reading is no longer used.
 const READING_AGE_MAX: Duration = Duration::from_secs(10);
 
 impl TrueClock {
@@ -55,7 +55,7 @@ impl TrueClock {
         })
     }
 
-    /// From when on, by this node's clock, the true time certainly is `span` after `by`.
+    /// The local time from which the true time is certainly at least `span` after `by`.
     pub(crate) fn passes(&self, by: u64, span: Duration, now: Instant) -> Option<Instant> {
         let bounds = self.at(now)?;
         let left = by
@@ -66,8 +66,7 @@ impl TrueClock {
         Some(now.after(Duration::from_nanos(left)))
     }
 
-    /// Until when, by this node's clock, the true time certainly is less than `span` after
-    /// `from`.
+    /// The local time until which the true time is certainly less than `span` after `from`.
     pub(crate) fn within(&self, from: u64, span: Duration, now: Instant) -> Option<Instant> {
         let bounds = self.at(now)?;
         let left = from

@@ -70,10 +70,10 @@ pub mod payload_kind {
 /// Why a message cannot be decoded. The driver should count and drop it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum DecodeError {
-    /// The bytes end too early.
+    /// The input is truncated.
     #[error("the message ends too early")]
     Truncated,
-    /// Another version of the format.
+    /// An unsupported format version.
     #[error("format version {found} is not known")]
     Version {
         /// The version found.
@@ -98,7 +98,7 @@ pub enum DecodeError {
     /// Bytes are left over.
     #[error("{count} bytes follow the message")]
     Trailing {
-        /// How many.
+        /// The number of trailing bytes.
         count: usize,
     },
 }
@@ -266,7 +266,7 @@ fn decode_vote(
     })
 }
 
-/// What a message says about leases; nothing is two zeros.
+/// A message's lease fields; two zeros if it has none.
 fn lease_words(message: &Message) -> [u64; 2] {
     let grant = |lease: &LeaseGrant| [nanos(lease.duration), lease.appended_by];
     match message {
@@ -379,7 +379,7 @@ fn encode_append_reply(reply: &AppendEntriesReply, buffer: &mut BytesMut) {
     }
 }
 
-/// In the kind of an append's outcome: the sender's disk is in no state to lead with.
+/// A flag in the tag of an append's outcome: the sender's disk is unfit for a leader.
 const UNFIT: u8 = 0x80;
 
 fn decode_append_reply(

@@ -48,7 +48,7 @@ impl fmt::Display for Zone {
     }
 }
 
-/// Not the name of a zone.
+/// An invalid zone name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("a zone's name has 1 to {ZONE_BYTES_MAX} letters, digits, '-', '_' or '.'")]
 pub struct ZoneError;
@@ -92,7 +92,7 @@ impl Zones {
         home.and_then(position).unwrap_or(self.preferred.len())
     }
 
-    /// Forgets where those are who aren't members.
+    /// Drops the zones of nodes that are not members.
     pub(crate) fn retain(&mut self, members: &BTreeSet<NodeId>) {
         self.homes.retain(|id, _| members.contains(id));
     }
@@ -159,7 +159,7 @@ impl Membership {
         Ok(next)
     }
 
-    /// Whether the voters could commit anything if all of them were there.
+    /// Checks that the voters span enough zones to commit.
     pub(crate) fn check_span(&self) -> Result<(), ChangeError> {
         let (found, commit) = (
             self.zones.span(self.voters.iter().copied()),

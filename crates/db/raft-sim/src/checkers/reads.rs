@@ -1,6 +1,6 @@
-//! Reads are never stale: a read sees at least what any client had been told before it started
-//! (Ongaro 2014, thesis section 6.4; the lease variants of section 6.4.1). The linearizability
-//! checker implies this; this checker reports it at once, and by index.
+//! Reads are never stale: a read sees at least every result that any client received before it
+//! started (Ongaro 2014, thesis section 6.4; the lease variants of section 6.4.1). The
+//! linearizability checker implies this; this checker reports it at once, and by index.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! A leader's counts are true and sufficient: `matchIndex` is an index "known to be replicated"
-//! (Ongaro and Ousterhout 2014, figure 2), durably; the commit index moves only over a majority of
-//! each half of the members, and only to an entry of the leader's own term (section 5.4.2, figure
-//! 8). The count is recomputed here, the naive way.
+//! A leader's replication state is accurate and justifies its commits: `matchIndex` is an index
+//! "known to be replicated" (Ongaro and Ousterhout 2014, figure 2), durably; the commit index
+//! advances only with a majority of each half of a joint configuration, and only to an entry of the
+//! leader's own term (section 5.4.2, figure 8). The checker recomputes the quorum naively.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! State Machine Safety: if a server has applied a log entry at a given index to its state
-//! machine, no other server will ever apply a different log entry for the same index
-//! (Ongaro and Ousterhout 2014, figure 3 and section 5.4.3). And each applies every entry
-//! once, in order, and snapshots stand for what was applied.
+//! State Machine Safety: if a server has applied a log entry at a given index to its state machine,
+//! no other server will ever apply a different log entry for the same index (Ongaro and Ousterhout
+//! 2014, figure 3 and section 5.4.3). Also checks that each node applies every entry once and in
+//! order, and that snapshots match the applied entries.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub struct AppliedEntry {
     /// A client's bytes, if the entry has any.
     pub data: Option<Bytes>,
     payload: u64,
-    /// The state machine's chain after it.
+    /// The state machine's hash chain after this entry.
     chain: u64,
 }
 

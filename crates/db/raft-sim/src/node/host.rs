@@ -13,7 +13,8 @@ use stdx::{Instant, NodeId, Term};
 use super::{Applied, NodeContext, Outputs, WriteEnd};
 use crate::machine::Machine;
 
-/// The time of day when the world begins. Every node has the right one: `kv-core` has a world of its own for wrong ones.
+/// The wall-clock time at the start of a run. It is correct on every node: `kv-core` has its own
+/// simulation of wrong clocks.
 const FIRST_DATE_MS: u64 = 1_000;
 
 #[derive(Debug)]
@@ -152,7 +153,7 @@ impl Host for SimHost {
             .correction(self.now, self.date_ms, &members.voters, applied)
     }
 
-    /// A simulated state machine is in memory; one that is slow applies late.
+    /// The simulated state machine is in memory; slowness is modelled by applying late.
     fn is_saturated(&self) -> bool {
         false
     }
@@ -161,7 +162,7 @@ impl Host for SimHost {
         self.is_disk_full
     }
 
-    /// A simulated node with a full disk refuses every write, alone or not.
+    /// A simulated node with a full disk refuses every write, even if no other voter has space.
     fn set_alone(&mut self, _: bool) {}
 
     fn take_was_read(&mut self) -> bool {

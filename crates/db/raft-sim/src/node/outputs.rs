@@ -13,7 +13,7 @@ pub struct Appended {
     pub index: LogIndex,
     /// Its term.
     pub term: Term,
-    /// Its contents.
+    /// The hash of its payload.
     pub hash: u64,
 }
 
@@ -26,7 +26,7 @@ pub struct Applied {
     pub in_term: Term,
 }
 
-/// The end of a client's write.
+/// The completion of a client's write.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct WriteEnd {
     /// The write's number.
@@ -44,9 +44,9 @@ pub struct Outputs {
     pub appended: Vec<Appended>,
     /// Entries applied.
     pub applied: Vec<Applied>,
-    /// Writes that ended.
+    /// Completed writes.
     pub writes: Vec<WriteEnd>,
-    /// Reads that may be served now, or not, by number.
+    /// Confirmed or refused reads, by number.
     pub reads: Vec<(u64, Result<(), ReadError>)>,
     /// Membership changes that ended, with their proposed log positions.
     pub changes: Vec<(Proposed, Result<(), AdminError>)>,

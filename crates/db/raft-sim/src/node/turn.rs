@@ -1,4 +1,5 @@
-//! A turn: the group's steps in the order that `group-core` asks for, with the disk and the network between them.
+//! A turn: runs the group's steps in the order that `group-core` requires, with disk and network
+//! I/O between them.
 
 use core::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::storage::LogStore;
 use crate::wire::{Packet, granted_vote};
 
 impl RaftNode {
-    /// Follows every input.
+    /// Runs after every input.
     pub(super) fn turn(&mut self, context: &mut NodeContext<'_>) {
         let now = context.now;
         self.pump_heartbeats(context);
@@ -32,7 +33,7 @@ impl RaftNode {
         }
     }
 
-    /// Hands the disk what the core wants written.
+    /// Passes the core's pending writes to the disk.
     pub(super) fn write(&mut self, context: &mut NodeContext<'_>) {
         while let Some(persist) = self.group.raft.poll_persist() {
             self.note_appended(&persist);
@@ -46,7 +47,7 @@ impl RaftNode {
         }
     }
 
-    /// One round; tells whether there may be more to do.
+    /// Runs one round. Returns whether there may be more to do.
     fn settle(&mut self, context: &mut NodeContext<'_>) -> bool {
         self.write(context);
         self.take_work(context);
@@ -83,7 +84,7 @@ impl RaftNode {
         }
     }
 
-    /// Tells whether the core had any.
+    /// Takes the core's work items. Returns whether there were any.
     fn take_work(&mut self, context: &mut NodeContext<'_>) -> bool {
         let before = self.work.len();
         while let Some(committed) = self.group.poll_committed() {
@@ -102,7 +103,7 @@ impl RaftNode {
         self.work.len() > before
     }
 
-    /// Tells whether any was due.
+    /// Runs the work that is due. Returns whether there was any.
     fn do_work(&mut self, context: &mut NodeContext<'_>) -> bool {
         let due = self.work_at.is_none_or(|at| at <= context.now);
         if !due || self.work.is_empty() || self.installing {

@@ -11,11 +11,11 @@ use super::Told;
 const LOCK: &[u8] = b"lock";
 const COUNT: &[u8] = b"count";
 
-/// How long the lock is held, and waited for.
+/// The lock's TTL, and the timeout for acquiring it.
 const TTL_MS: u64 = 500;
 const WAIT_MS: u64 = 2_000;
 
-/// Every count that was written, and under which token.
+/// Every counter value that was written, with its fencing token.
 #[derive(Debug, Default)]
 pub(super) struct Counts(BTreeMap<u64, u64>);
 
@@ -127,7 +127,7 @@ impl Holder {
 }
 
 impl Counts {
-    /// Each count is written once, and a later one under a later token.
+    /// Checks that each value is written once, and a later one with a later token.
     fn add(&mut self, count: u64, token: u64) -> Result<(), Violation> {
         let twice = self.0.insert(count, token).map(|other| (count, other));
         let before = self.0.range(..count).next_back();

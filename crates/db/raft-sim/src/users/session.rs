@@ -1,15 +1,15 @@
-//! A session whose transactions must take effect once, and whole.
+//! A session whose transactions must take effect exactly once, atomically.
 
 use kv_core::{Batch, Command, Compare, Once, Reply, RequestName, Transaction};
 use sim::Violation;
 
 use super::Told;
 
-/// Together they always have nothing: what one gets, the other gives. The tag puts all keys of
-/// transactions into one slot.
+/// One of two keys whose values always sum to zero. The hash tag puts all keys of transactions into
+/// one slot.
 pub(super) const LEFT: &[u8] = b"{db}left";
 pub(super) const RIGHT: &[u8] = b"{db}right";
-/// A key that never is.
+/// A key that never exists.
 const MISSING: &[u8] = b"{db}missing";
 
 /// Longer than any run.
@@ -21,7 +21,7 @@ pub(super) struct Session {
     name: String,
     /// A key that only this session writes.
     own: String,
-    /// Transactions that were answered.
+    /// The number of acknowledged transactions.
     done: u64,
 }
 

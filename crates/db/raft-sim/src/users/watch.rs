@@ -1,4 +1,4 @@
-//! A watch of everything, which asks another node each time.
+//! A watch on all keys, which polls a different node each time.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use super::Told;
 use super::session::{LEFT, RIGHT};
 use crate::machine::Machine;
 
-/// What is read at once.
+/// The size limit of one read.
 const BATCH_BYTES: usize = 500;
 
-/// What a watch knows of the keys.
+/// A watch and its view of the keys.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// Everything before it was told.
+    /// All changes before this index were delivered.
     next: LogIndex,
-    /// Version and value.
+    /// The version and value of each key.
     known: BTreeMap<Vec<u8>, (u64, Vec<u8>)>,
 }
 

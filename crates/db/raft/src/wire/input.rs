@@ -9,7 +9,7 @@ use super::{DecodeError, VERSION, VERSION_LEASES};
 use crate::limits::MEMBERS_MAX;
 use crate::message::TransferTicket;
 
-/// An index, far enough from the end of numbers that counting on can't overflow.
+/// Validates an index: it must be small enough that later increments cannot overflow.
 pub(super) fn as_index(found: u64) -> Result<LogIndex, DecodeError> {
     if found > u64::MAX / 2 {
         return Err(DecodeError::TooLarge {
@@ -20,7 +20,7 @@ pub(super) fn as_index(found: u64) -> Result<LogIndex, DecodeError> {
     Ok(LogIndex::new(found))
 }
 
-/// Bytes from outside, and how to take something off them.
+/// A reader of untrusted bytes.
 pub(super) struct Input<'a>(pub(super) &'a mut Bytes);
 
 impl Input<'_> {
@@ -65,7 +65,7 @@ impl Input<'_> {
         }
     }
 
-    /// A term, far enough from the end of numbers that the next one exists.
+    /// Reads a term, which must be small enough to be incremented.
     pub(super) fn term(&mut self) -> Result<Term, DecodeError> {
         let found = self.u64()?;
         if found > u64::MAX / 2 {
@@ -104,7 +104,7 @@ impl Input<'_> {
         }))
     }
 
-    /// How many things follow, each of which takes at least `each` bytes.
+    /// Reads the count of the elements that follow, each of which takes at least `each` bytes.
     pub(super) fn count(
         &mut self,
         what: &'static str,
