@@ -121,7 +121,7 @@ pub trait Coordinator: Sync {
     }
 }
 
-/// A command as a transaction.
+/// A command expressed as a transaction.
 struct Request<'a> {
     name: Option<RequestName<'a>>,
     /// The fencing token to check. Only the home group knows the lock's holder.
@@ -141,12 +141,12 @@ impl Request<'_> {
     }
 }
 
-/// How the command's reply follows from the transaction's.
+/// How the command's reply is derived from the transaction's.
 enum Shape<'a> {
     Same,
     /// Whether its compares held, as a number.
     Succeeded,
-    /// That of its only command.
+    /// The reply of its only command.
     Only,
     /// The transaction was built from an earlier read, and commits only if that is still valid.
     Foreseen(Reply),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use stdx::GroupId;
 
-/// Spreads slots over `groups`, which are in ascending order and not empty: no share is more than one larger than
-/// another, and a slot changes its group only if that must be.
+/// Spreads slots over `groups`, which must be ascending and not empty. Shares differ by at most one
+/// slot, and a slot moves only if necessary.
 pub(crate) fn balanced(owners: &[GroupId], groups: &[GroupId]) -> Vec<GroupId> {
     let mut slots: BTreeMap<GroupId, Vec<usize>> =
         groups.iter().map(|group| (*group, Vec::new())).collect();

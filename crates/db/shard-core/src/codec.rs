@@ -183,7 +183,7 @@ impl Configuration {
     }
 }
 
-/// The owners of all slots, provided that each has one.
+/// The owners of all slots. Fails if a slot has none.
 fn all_of(owners: Vec<Option<GroupId>>) -> Result<Owners, DecodeError> {
     let known = owners.iter().flatten().count() as u64;
     let owners: Option<Vec<_>> = owners.into_iter().collect();

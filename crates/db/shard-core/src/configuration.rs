@@ -256,12 +256,12 @@ impl Configuration {
         Ok(is_changed.then_some(next))
     }
 
-    /// Adds a group and assigns it its share. The fewest slots move that make all shares equal,
-    /// give or take one.
+    /// Adds a group and assigns it its share. Moves the fewest slots that equalize all shares to
+    /// within one.
     ///
     /// # Errors
     ///
-    /// When the group is already active, or was before on other nodes.
+    /// If the group is already active, or previously ran on other nodes.
     pub fn join(&self, group: GroupId, mut nodes: Vec<NodeId>) -> Result<Self, ChangeError> {
         nodes.sort_unstable();
         nodes.dedup();

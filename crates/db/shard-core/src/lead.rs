@@ -172,7 +172,7 @@ async fn attempt<C: Configurer>(
     Ok(is_written)
 }
 
-/// The randomized backoff after a lost attempt that `took` so long.
+/// The randomized backoff after a lost attempt, given the time that it `took`.
 ///
 /// Configurations are written one at a time. If all rivals retried at once, each write would cost
 /// an entry per rival.

@@ -89,7 +89,7 @@ pub enum Outcome<E> {
     Moved,
     /// The migration was aborted, possibly because of this error.
     Stayed(Option<E>),
-    /// The target cannot tell yet, and must be asked again.
+    /// The outcome is not known yet: the target must be asked again.
     Open,
 }
 

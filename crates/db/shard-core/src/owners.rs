@@ -68,7 +68,7 @@ impl Owners {
         ranges
     }
 
-    /// The runs of slots that have another group in `other`, each with its group here and there.
+    /// The runs of slots that have a different group in `other`, each with both groups.
     pub(crate) fn differences(
         &self,
         other: &Self,
@@ -83,7 +83,7 @@ impl Owners {
         runs.filter(|(_, here, there)| here != there)
     }
 
-    /// Gives slots to other groups.
+    /// Reassigns slots.
     pub(crate) fn set(&mut self, changes: impl IntoIterator<Item = (u16, GroupId)>) {
         let mut groups: Vec<_> = self.iter().collect();
         for (slot, group) in changes {

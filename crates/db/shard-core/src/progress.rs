@@ -20,7 +20,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// Reports within this period are merged into one sample.
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
 
-/// Copying less than this takes no time worth estimating.
+/// Below this size, the copy time is not worth estimating.
 const FEW_BYTES: u64 = 1 << 20;
 
 /// A group's outgoing migrations since a configuration was made. Bytes count keys and values.

@@ -167,7 +167,7 @@ struct Routing<'r, 'a, R: Router> {
     /// Groups that did not answer. They get no more commands of this batch: an earlier one may
     /// still be in flight.
     failed: BTreeSet<GroupId>,
-    /// Something has timed out. The rest of the batch does not wait again.
+    /// A request has timed out, so the rest of the batch does not wait again.
     is_degraded: bool,
 }
 

@@ -12,7 +12,7 @@ use crate::{Shared, lock, rest};
 /// Accounts start at zero, and may become negative.
 const ACCOUNTS: u64 = 5;
 
-/// Between two audits.
+/// The pause between two audits.
 const AUDIT_PAUSE: Duration = Duration::from_millis(50);
 
 fn account(number: u64) -> String {
@@ -26,7 +26,7 @@ fn transaction(then: Vec<Command<'_>>) -> Command<'_> {
     }))
 }
 
-/// A transaction that adds something to each key.
+/// A transaction that adds an amount to each key.
 pub(crate) fn booking(amounts: &[(String, i64)]) -> Command<'_> {
     let increments = amounts.iter().map(|(key, by)| Command::Increment {
         key: key.as_bytes(),

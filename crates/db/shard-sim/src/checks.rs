@@ -6,7 +6,7 @@ use stdx::GroupId;
 
 use crate::world::{HOME, World};
 
-/// States per key after which the search for an order is given up.
+/// The limit on states per key in the linearizability search.
 const STATES_MAX: u64 = 2_000_000;
 
 impl World {

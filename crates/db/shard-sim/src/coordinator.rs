@@ -22,7 +22,7 @@ pub(crate) struct Router {
     world: Shared,
     server: Server,
     starts: u32,
-    /// The longest chain of commits that it has waited for, one after another.
+    /// The longest chain of sequential commits that it has waited for.
     commits: Arc<AtomicU32>,
 }
 
@@ -68,7 +68,7 @@ impl Router {
         (!has_failed).then_some(reply)
     }
 
-    /// Requests that a coordinator sends to several groups at once do not arrive at once.
+    /// A random delay, so that concurrent requests to several groups arrive at different times.
     fn delay(&self, commands: &Batch) -> Duration {
         let is_concurrent = commands.each().any(|(command, _)| match command {
             Command::Part(part) => {
@@ -184,7 +184,8 @@ impl Coordinator for Router {
         true
     }
 
-    /// Nodes learn of a feature level at different times, so both kinds of commit meet.
+    /// Nodes learn of a feature level at different times, so both commit protocols run
+    /// concurrently.
     fn supports_parallel_commit(&self) -> bool {
         self.server.replica != 0 || lock(&self.world).settings.network == Network::Reliable
     }

@@ -13,7 +13,7 @@ use stdx::{GroupId, Instant};
 use crate::queues::reseeded;
 use crate::reservations::Queue;
 
-/// Replicas of a group.
+/// The number of replicas per group.
 pub const REPLICAS: usize = 3;
 
 /// A replica that lags by more entries gets a snapshot, because the log is compacted.
@@ -156,7 +156,7 @@ pub(crate) struct Group {
     leads: bool,
     /// When a leader is elected, if there is none and a majority is connected.
     election: Instant,
-    /// When it has served the requests queued so far.
+    /// The time at which its request queue will be drained.
     pub(crate) busy_until: Instant,
     pub(crate) reservations: Queue,
     /// Plants [`crate::QueueBug::FollowerReseeds`].

@@ -39,7 +39,7 @@ fn batch_of(command: &Command<'_>) -> Batch {
     batch
 }
 
-/// Pauses for up to `longest`. Returns false once the world is calm.
+/// Pauses for up to `longest`. Returns false once faults have stopped.
 async fn pause(world: &Shared, longest: Duration) -> bool {
     let duration = lock(world).prng.duration(Duration::ZERO..longest);
     rest(world, duration).await;

@@ -23,7 +23,7 @@ use crate::{Lost, Planted, Shared, lock, narration, queue, rest, turn};
 /// How often an idle leader checks for interrupted work.
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 
-/// Records in one entry, so that there are several.
+/// Records per entry: few, so that a migration takes several entries.
 const BATCH_KEYS: usize = 2;
 
 /// Records dropped in one entry.

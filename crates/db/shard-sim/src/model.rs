@@ -138,7 +138,7 @@ impl Client {
         outcomes.collect()
     }
 
-    /// Adds replies to a history that show what became of its unknown outcomes.
+    /// Extends a history with replies that reveal the effects of its unknown outcomes.
     async fn resolve(&self, history: &mut History<'_>) {
         let list = Request::plain(Command::List(ListQuery::new(b"", None, 1_000)));
         let unknown = history.iter().filter(|(_, it)| *it == Outcome::Unknown);

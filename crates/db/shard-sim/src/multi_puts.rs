@@ -1,7 +1,7 @@
 //! Cross-shard `MSET`s that share transactions, within a pipeline and between clients.
 //!
-//! Each one writes keys of its own, so a later read shows what became of it. Some also write a key
-//! that all clients contend for.
+//! Each one writes keys of its own, so a later read shows whether it took effect. Some also write a
+//! key that all clients contend for.
 
 use core::time::Duration;
 

@@ -43,7 +43,7 @@ pub(crate) struct World {
     pub(crate) now: Instant,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     latest: Arc<Known>,
-    /// The latest configuration that each server has heard of.
+    /// Each server's cached configuration.
     heard: BTreeMap<Server, Arc<Known>>,
     /// The last proposed configuration with its encoding, because decoding is the slowest step.
     draft: Option<(Bytes, Configuration)>,
@@ -365,7 +365,7 @@ impl World {
         }
     }
 
-    /// A group runs commands, if it has a leader.
+    /// Delivers commands to a group, which runs them if it has a leader.
     pub(crate) fn arrive(&mut self, id: GroupId, batch: &Batch) -> Option<Vec<Reply>> {
         self.groups[&id].leader()?;
         let mut entry = BytesMut::new();

@@ -173,7 +173,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         }
     }
 
-    /// The slots that have a decision record.
+    /// The slots that store a decision record.
     fn deciders(&self) -> Vec<u16> {
         match self.is_parallel {
             true => self.shares.values().map(Share::slot).collect(),

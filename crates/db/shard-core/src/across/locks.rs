@@ -15,13 +15,13 @@ use stdx::GroupId;
 use super::{Coordinator, RETRY, batch_of};
 use crate::join::join_all;
 
-/// Why an attempt stopped, as its caller is told.
+/// The result that an aborted attempt returns to its caller.
 pub(super) type Abort<C> = Result<Reply, <C as Coordinator>::Error>;
 
 /// How an attempt takes its locks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Policy {
-    /// It asks one group after another.
+    /// Groups are prepared sequentially.
     pub(super) is_ordered: bool,
     /// The coordinator holds reservations, so no group refuses it because of reserved keys.
     pub(super) has_priority: bool,
@@ -49,7 +49,7 @@ pub(super) struct Prepare {
 enum Vote<C: Coordinator> {
     /// The locks are held; whether the part's compares hold.
     Granted(bool),
-    /// Asking again may help.
+    /// A retry may succeed.
     Pending(Abort<C>),
     Refused(Abort<C>),
 }
@@ -173,7 +173,7 @@ impl<'a, C: Coordinator> Locks<'a, C> {
         }
     }
 
-    /// Records which locks a reply leaves this attempt with.
+    /// Records which locks this attempt holds after a reply.
     fn note(&mut self, prepare: &Prepare, replies: Result<Vec<Reply>, C::Error>) -> Vote<C> {
         let mut intent = None;
         let reply = replies.and_then(|mut replies| {

@@ -14,7 +14,8 @@ use stdx::GroupId;
 use super::Coordinator;
 use crate::join::join_all;
 
-/// The keys that a transaction reserves, and their bytes. It has priority on the others, too.
+/// The limits on the number and size of the keys that a transaction reserves. It has priority on
+/// its other keys too.
 const KEYS_MAX: usize = 4_096;
 const KEY_BYTES_MAX: usize = 1 << 20;
 

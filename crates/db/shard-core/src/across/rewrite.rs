@@ -2,7 +2,7 @@
 //! depends on keys in another.
 //!
 //! The coordinator reads the keys involved, runs the transaction on a copy of them, and replaces
-//! each such command by the plain writes that it came to. The result compares the versions of all
+//! each such command by the plain writes that it produced. The result compares the versions of all
 //! keys that were read; if one has changed, the attempt aborts and the caller retries.
 
 use std::collections::BTreeMap;
@@ -20,16 +20,16 @@ use super::{Coordinator, look, only_if};
 pub(super) struct Rewrite<'a> {
     /// The versions that were read, the transaction's first key first.
     guards: Vec<Compare<'a>>,
-    /// A read returns no collection, so the model cannot tell what becomes of one.
+    /// Reads do not return collections, so the model cannot predict the effect on one.
     pub(super) involves_collections: bool,
     succeeded: bool,
     steps: Vec<Step<'a>>,
 }
 
 enum Step<'a> {
-    /// The command runs as it is.
+    /// The command runs unchanged.
     Same(Command<'a>),
-    /// Its reply is known, and it comes to these writes.
+    /// Its reply is known, and it reduces to these writes.
     Known(Reply, Vec<Command<'a>>),
     /// The same for a rename, whose value exists only in the copy.
     Moves {

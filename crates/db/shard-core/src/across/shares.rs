@@ -190,7 +190,8 @@ fn split_command<'a>(
     }
 }
 
-/// Merges the replies of all shares, given in their order. `None` if they do not fit.
+/// Merges the replies of all shares, given in their order. `None` if a reply has an unexpected
+/// form.
 pub(super) fn merge_replies(
     transaction: &Transaction<'_>,
     shares: &Shares<'_>,

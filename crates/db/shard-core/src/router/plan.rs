@@ -13,7 +13,7 @@ use crate::configuration::{Configuration, HOME};
 const BUNDLE_COMMANDS_MAX: usize = 4_096;
 const BUNDLE_BYTES_MAX: usize = 1 << 20;
 
-/// The bytes that a key and its value take in a log entry, beside their own.
+/// The encoding overhead of a key-value pair in a log entry.
 const PAIR_BYTES: usize = 2;
 
 /// With more changes of group than this, one two-phase commit is faster than a commit per group.
@@ -37,9 +37,9 @@ pub(super) enum Route {
 pub(super) enum Step {
     /// Single-group commands that run concurrently: the group of each.
     Wave(Vec<GroupId>),
-    /// So many writes, as one transaction: all of them are refused, or none.
+    /// This many writes as one transaction, so that all or none of them are refused.
     Bundle(usize),
-    /// The first command.
+    /// The first command, by itself.
     Alone,
 }
 

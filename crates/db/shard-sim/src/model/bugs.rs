@@ -6,7 +6,7 @@ use shard_core::{Coordinator as _, Order, Router as _, is_moving};
 use crate::Lost;
 use crate::coordinator::Router;
 
-/// The number of keys from which [`RoutingBug::WideReadFails`] shows.
+/// The number of keys that triggers [`RoutingBug::WideReadFails`].
 const WIDE: usize = 64;
 
 /// A planted bug that [`run_model`](crate::run_model) must find.

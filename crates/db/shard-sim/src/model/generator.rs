@@ -1,4 +1,4 @@
-//! The seeded choice of requests, and their encoding as a frontend does it.
+//! Seeded generation of requests, encoded as a frontend would.
 
 use kv_core::{
     AppendReturning, Batch, Command, Compare, Condition, Deadline, ExpireCondition, Expiry, Fence,
@@ -10,10 +10,10 @@ use stdx::Prng;
 use super::bugs::RoutingBug;
 use crate::clients::{name, once};
 
-/// Few keys, so that commands meet. Two share a slot.
+/// Few keys, so that commands conflict. Two share a slot.
 pub(super) const KEYS: [&[u8]; 6] = [b"a", b"b", b"c", b"d", b"e", b"{a}1"];
 
-/// The most keys of a wide command, which has at least two fewer.
+/// The maximum number of keys of a wide command. The minimum is two fewer.
 pub(super) const WIDE_KEYS: usize = 65;
 
 pub(super) const LOCK: &[u8] = b"lock";
@@ -24,7 +24,7 @@ const PIPELINE_MAX: u64 = 5;
 /// Longer than a run.
 const DEADLINE: Deadline = Deadline::After(3_600_000);
 
-/// An idempotency token, and the user whose it is.
+/// An idempotency token and its user.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Token {
     user: u8,
@@ -55,7 +55,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// What a client sends again after it has lost its connection, and with it its `WATCH`.
+    /// The request as a client resends it after losing its connection, and with it its `WATCH`.
     pub(super) fn retry(&self) -> Option<Self> {
         let mut retry = self.token.map(|_| self.clone())?;
         if let Command::Transaction(transaction) = &mut retry.command {
@@ -128,7 +128,7 @@ impl<'a> Generator<'a> {
         request
     }
 
-    /// Sometimes an earlier request again, now and then by another user with the same token.
+    /// Occasionally repeats an earlier request, sometimes as another user with the same token.
     fn retry(&mut self) -> Option<Request<'a>> {
         let is_retry = self.prng.chance(1, 4);
         let mut retry = self.prng.choose(&self.sent).filter(|_| is_retry)?.retry()?;

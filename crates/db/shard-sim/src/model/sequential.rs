@@ -8,7 +8,7 @@ use kv_core::{
 
 use super::generator::{Fencing, Request, Token};
 
-/// What the client was told.
+/// The outcome that the client observed.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum Outcome {
     Reply(Reply),
@@ -94,7 +94,7 @@ impl Model {
     }
 }
 
-/// A reply without what depends on the group: versions, times, and the order of bare keys.
+/// A reply with its group-dependent parts removed: versions, times, and the order of bare keys.
 fn normalized(mut reply: Reply) -> Reply {
     let blur = |meta: &mut Meta, has_value: bool| {
         *meta = Meta {

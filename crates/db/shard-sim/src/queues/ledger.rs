@@ -1,4 +1,4 @@
-//! The record of what clients were told, and the wait queues.
+//! The outcomes reported to clients, and the wait queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 

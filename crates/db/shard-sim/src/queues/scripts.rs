@@ -21,7 +21,7 @@ const PRODUCER_PAUSE: Duration = Duration::from_millis(60);
 
 enum Script {
     Enqueue(&'static str, Vec<String>),
-    /// Moves up to so many jobs from the first key to the second.
+    /// Moves up to this many jobs from the first key to the second.
     Transfer(&'static str, &'static str, usize),
     /// Renames a key to another slot and back, which copies its pages twice.
     Relocate(&'static str),

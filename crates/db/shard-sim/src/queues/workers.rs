@@ -133,7 +133,8 @@ impl Queues {
         Outcome::Empty
     }
 
-    /// A waiter that has not been woken heads the queue of no key that has an element.
+    /// Checks for lost wake-ups: a sleeping waiter must not be first in the queue of a non-empty
+    /// key.
     fn require_nothing_for(&self, ticket: Ticket, command: &BlockingCommand) -> Result<(), String> {
         let ledger = self.ledger();
         let pops = matches!(command.wanted(), Wanted::List | Wanted::SortedSet);
