@@ -124,7 +124,7 @@ impl<M: Send + 'static> Context<'_, M> {
         Ok(())
     }
 
-    /// Ends this actor when the handler has returned.
+    /// Stops this actor after the handler returns.
     pub const fn stop(&mut self) {
         *self.stops = true;
     }

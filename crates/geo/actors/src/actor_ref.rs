@@ -64,12 +64,12 @@ impl<M> ActorRef<M> {
         answer.await.map_err(|_| AskError::Dropped)
     }
 
-    /// Asks the actor to end. It handles nothing more, even if messages wait.
+    /// Stops the actor. It handles no further messages, even queued ones.
     pub fn close(&self) {
         self.control.close();
     }
 
-    /// Calls `then` when the actor has ended; at once if it has already.
+    /// Calls `then` when the actor terminates, or immediately if it already has.
     pub fn on_end(&self, then: impl FnOnce(End) + Send + 'static) {
         self.control.watch(Box::new(then));
     }
@@ -124,7 +124,7 @@ impl<M> fmt::Debug for Place<M> {
     }
 }
 
-/// The sender of a request's one reply. A reply to a caller that has left is dropped.
+/// The sender of a request's one reply. The reply is dropped if the caller has stopped waiting.
 pub struct Reply<R>(pub(crate) oneshot::Sender<R>);
 
 impl<R> Reply<R> {

@@ -44,7 +44,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// A mailbox for 16,384 messages; 5 panics in a minute are survived.
+    /// The defaults: a mailbox for 16,384 messages, and up to 5 restarts a minute.
     pub fn named(name: &str) -> Self {
         Self {
             name: name.into(),
@@ -176,7 +176,7 @@ impl<A: Actor> Cell<A> {
         }
     }
 
-    /// Survives a panic, if the budget allows.
+    /// Catches a panic, and restarts the actor if the budget allows.
     fn guard(&mut self, now: Instant, handle: impl FnOnce(&mut Self)) {
         // Only the actor can be left inconsistent, and it is discarded.
         if catch_unwind(AssertUnwindSafe(|| handle(self))).is_ok() {

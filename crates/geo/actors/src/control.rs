@@ -29,7 +29,7 @@ pub struct Report {
     pub name: Box<str>,
     /// Messages handled.
     pub handled: u64,
-    /// Messages handed back because the mailbox was full.
+    /// Messages returned to their senders because the mailbox was full.
     pub refused: u64,
     /// Errors that its handlers returned.
     pub errors: u64,

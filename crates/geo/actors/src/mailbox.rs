@@ -8,7 +8,7 @@ use crate::actor_ref::ActorRef;
 use crate::control::{ActorId, Control, End};
 use crate::queue::{Receiver, queue};
 
-/// The number of the last mailbox.
+/// The most recently assigned mailbox ID.
 static LAST: AtomicU64 = AtomicU64::new(0);
 
 /// The largest mailbox capacity.
@@ -55,7 +55,7 @@ impl<M> Mailbox<M> {
         }
     }
 
-    /// Waits for messages and takes all that have come. Returns without any when it is closed.
+    /// Waits for messages and drains the mailbox. Returns none once it is closed.
     pub(crate) async fn pop_all(&self, messages: &mut VecDeque<M>) {
         tokio::select! {
             biased;

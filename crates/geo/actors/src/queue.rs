@@ -35,7 +35,7 @@ pub(crate) struct Sender<M>(Arc<Queue<M>>);
 /// The receiving end.
 pub(crate) struct Receiver<M>(Arc<Queue<M>>);
 
-/// Room for one message.
+/// A reserved slot for one message.
 pub(crate) struct Reserved<M>(Option<Sender<M>>);
 
 /// A queue with a capacity of `size` messages.
@@ -107,7 +107,7 @@ impl<M> Sender<M> {
         }
     }
 
-    /// How many more messages fit.
+    /// The free capacity, in messages.
     pub(crate) fn room(&self) -> usize {
         self.0.room.available_permits()
     }

@@ -70,7 +70,7 @@ const FRAME_BYTES: usize = 256 << 10;
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 const QUEUE_LETTERS_MAX: usize = 1 << 20;
 
-/// Other nodes that one node writes to.
+/// The limit on outgoing links of one node.
 const LINKS_MAX: usize = 1_024;
 
 /// A message that can be sent to another process.
@@ -114,7 +114,7 @@ struct Inner {
 /// The outgoing links, by address.
 type Links = BTreeMap<Box<str>, (Arc<Link>, AbortHandle)>;
 
-/// The actors that other nodes can write to.
+/// The published actors, by name.
 type Names = Mutex<BTreeMap<Box<str>, Arc<dyn Target>>>;
 
 /// A type-erased actor.
@@ -190,8 +190,8 @@ impl Node {
             .max_decoding_message_size(LETTER_BYTES_MAX + FRAME_BYTES)
     }
 
-    /// The address of an actor that the node at `address` (host:port) publishes under a name.
-    /// Whether there is one shows only when it answers. Call it on a tokio runtime.
+    /// A reference to the actor that the node at `address` (host:port) publishes under a name. It
+    /// does not check that the actor exists. Call it on a tokio runtime.
     ///
     /// # Errors
     ///

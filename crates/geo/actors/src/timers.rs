@@ -52,7 +52,7 @@ impl Timers {
         self.waiting.first_key_value().map(|(&(at, _), _)| at)
     }
 
-    /// Delivers what is due.
+    /// Delivers the messages that are due.
     pub(crate) fn fire(&mut self, now: Instant) {
         while let Some(first) = self.waiting.first_entry()
             && first.key().0 <= now

@@ -1,4 +1,4 @@
-//! The commands that talk to one actor.
+//! The client commands, each of which connects to one actor.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use tonic::{Code, Request};
 
 use super::{At, value};
 
-/// What a look-up answers that finds nothing.
+/// The exit code of a lookup that finds nothing.
 const NO: u8 = 1;
 
 /// The flag of commands that are not idempotent by themselves.
@@ -99,7 +99,7 @@ pub(crate) struct ListArgs {
     at: At,
 }
 
-/// Prints one key in a line; the value follows after a tab.
+/// Prints one key per line, followed by a tab and its value.
 pub(super) async fn list(args: ListArgs) -> Result<ExitCode> {
     let client = args.at.client()?;
     let mut out = io::BufWriter::new(io::stdout().lock());
@@ -134,7 +134,7 @@ pub(crate) struct WatchArgs {
     at: At,
 }
 
-/// Prints one key in a line; the value follows after a tab, and a deleted key has none.
+/// Prints one key per line, followed by a tab and its value. A deleted key has no value.
 pub(super) async fn watch(args: WatchArgs) -> Result<ExitCode> {
     let request = pb::WatchRequest {
         prefix: args.prefix.into(),
@@ -409,7 +409,7 @@ pub(crate) struct ConflictsArgs {
     at: At,
 }
 
-/// Prints the key, the value that won, and the one that was lost.
+/// Prints each conflict's key, winning value and losing value.
 pub(super) async fn conflicts(args: ConflictsArgs) -> Result<ExitCode> {
     let response = args.at.stub()?.conflicts(pb::ConflictsRequest {}).await;
     let side = |side: Option<pb::Side>| match side {

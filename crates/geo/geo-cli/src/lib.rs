@@ -136,7 +136,7 @@ impl At {
         self.answer(self.client()?.signed_stub())
     }
 
-    /// An answer, or an error that says what to do.
+    /// Returns the response, or its error with a hint.
     fn answer<T>(&self, outcome: Result<T, tonic::Status>) -> Result<T> {
         outcome.map_err(|status| {
             let hint = match status.code() {
@@ -189,7 +189,7 @@ async fn dispatch(args: GeoArgs) -> Result<ExitCode> {
     }
 }
 
-/// A value as it was typed; `-` is standard input.
+/// Reads a value argument; `-` is standard input.
 fn value(text: String) -> Result<Bytes> {
     if text != "-" {
         return Ok(text.into());

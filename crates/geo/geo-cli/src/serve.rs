@@ -1,4 +1,4 @@
-//! `kontiki geo serve`: a region.
+//! `kontiki geo serve`: runs a region.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -88,7 +88,7 @@ pub(crate) struct ServeArgs {
     client_memory: Option<ByteSize>,
 }
 
-/// Makes the checks of a start, without starting.
+/// Runs the start-up checks, without starting.
 pub(super) fn check(args: ServeArgs) -> Result<()> {
     let options = options(args)?;
     let (name, last_port) = (

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::At;
 
-/// A clock that is further off is pointed out.
+/// A larger clock offset is reported.
 const CLOCK_OFF_MS: u64 = 500;
 
 #[derive(Args, Debug)]
@@ -23,13 +23,13 @@ pub(crate) struct StatusArgs {
     at: At,
 }
 
-/// A region and what it knows of the others.
+/// The status of a region and its peers.
 #[derive(Debug, Serialize)]
 struct Status {
     region: String,
     address: String,
     keys: u64,
-    /// Deletions that not every region has yet.
+    /// Tombstones that have not reached every region yet.
     deleted: u64,
     clock_correction_ms: i64,
     conflicts: u64,
@@ -48,10 +48,10 @@ struct Region {
     name: String,
     address: String,
     connected: bool,
-    /// What it lacks of this region's changes, and for how long.
+    /// The peer's replication lag behind this region, in changes and milliseconds.
     lacks_changes: u64,
     lacks_ms: u64,
-    /// What this region lacks of its changes, and for how long.
+    /// This region's replication lag behind the peer, in changes and milliseconds.
     has_changes: u64,
     has_ms: u64,
     clock_ahead_ms: i64,

@@ -134,7 +134,7 @@ impl Change {
         }
     }
 
-    /// Starts to load it into the cache.
+    /// Prefetches it into the CPU cache.
     #[inline]
     pub(crate) fn prefetch(&self) {
         match &self.0 {

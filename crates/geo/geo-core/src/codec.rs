@@ -31,7 +31,7 @@ pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
 
-/// Bytes of a frame's head: its version and the checksum of the rest.
+/// The size of a frame's header: its version and the checksum of the rest.
 pub(crate) const HEAD_BYTES: usize = 5;
 
 impl Writer {

@@ -50,7 +50,7 @@ impl<'a> CounterPart<'a> {
         parts
     }
 
-    /// The part as far as one of its keys describes it.
+    /// Decodes one key into the fields of the part that it holds.
     #[must_use]
     pub fn decode(suffix: &'a [u8], time: Time, value: &[u8]) -> Option<Self> {
         let (sum, rest) = value.split_first_chunk()?;

@@ -413,5 +413,5 @@ const _: () = assert!(
     "a change fits a packet"
 );
 
-/// Bytes of changes in one packet, unless it is a single change.
+/// The limit on bytes of changes in one packet. A single change may exceed it.
 pub(crate) const PACKET_BYTES_MAX: usize = 4 << 20;

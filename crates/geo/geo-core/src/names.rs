@@ -4,11 +4,11 @@ use core::cmp::Ordering;
 use core::ops::Bound;
 use std::collections::BTreeMap;
 
-/// Names in one block, and their bytes unless it is a single one.
+/// The limits on a block's names and bytes. A single name may exceed the byte limit.
 const NAMES_MAX: usize = 64;
 const BYTES_MAX: usize = 4 << 10;
 
-/// Blocks with fewer names join the one before, if they fit.
+/// A block with fewer names is merged into the previous one, if they fit.
 const NAMES_MIN: usize = NAMES_MAX / 4;
 
 /// A set of names that are listed in order.
@@ -26,7 +26,7 @@ struct Block {
 }
 
 impl Names {
-    /// Adds a name, unless it is there.
+    /// Adds a name, unless it is present.
     pub(crate) fn insert(&mut self, name: &[u8]) {
         let Some((_, block)) = self.blocks.range_mut::<[u8], _>(up_to(name)).next_back() else {
             self.blocks.insert(Box::default(), Block::of(name));
@@ -83,7 +83,7 @@ impl Names {
         }
     }
 
-    /// The names from a bound on.
+    /// The names in order, starting at a bound.
     pub(crate) fn listed<'a>(
         &'a self,
         start: Bound<&[u8]>,
@@ -192,7 +192,7 @@ impl Block {
     }
 }
 
-/// Makes room for `more`, and a little beyond.
+/// Reserves capacity for `more` items, plus some slack.
 fn grow<T>(items: &mut Vec<T>, more: usize, step: usize) {
     if items.capacity() - items.len() < more {
         items.reserve_exact(more.max(step));

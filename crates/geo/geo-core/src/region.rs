@@ -65,7 +65,7 @@ pub(crate) const REGIONS_MAX: usize = 64;
 /// A larger change of the clock correction is sent to the actors even if nothing else is new.
 const CORRECTION_STEP_MS: u64 = 250;
 
-/// Conflicts that are remembered.
+/// The limit on recorded conflicts.
 const NOTES_MAX: usize = 1_000;
 
 /// A reading of the monotonic clock and the wall clock.
@@ -80,13 +80,13 @@ pub struct Moment {
 /// A region's configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Its name. No other region has it.
+    /// Its unique name.
     pub region: Box<str>,
     /// Its advertised address.
     pub address: Box<str>,
     /// The `--join` addresses.
     pub joins: Vec<Box<str>>,
-    /// Actors that serve clients.
+    /// The number of query actors.
     pub actors: usize,
     /// The IDs of its actors' parts of counters: see [`Identity`](crate::Identity).
     pub writers: Vec<u64>,
@@ -94,8 +94,8 @@ pub struct Config {
     pub life: Life,
     /// The data directory is the original, and so the newest. A copy may be stale.
     pub proven: bool,
-    /// Bytes of changes in one packet, unless it is a single change. It also scales the backlog at
-    /// which actors get the whole table. Simulations send little at a time.
+    /// The limit on bytes of changes in one packet; a single change may exceed it. It also scales
+    /// the backlog at which actors get the whole table. Simulations use a small value.
     pub packet_bytes: usize,
     /// A planted bug.
     #[cfg(feature = "planted")]
@@ -181,13 +181,13 @@ pub struct Region {
     packets: VecDeque<(Box<str>, Bytes)>,
 }
 
-/// One of the region's actors that serve clients.
+/// The hub's state for one query actor.
 #[derive(Debug, Default)]
 struct Local {
     start: u64,
     has_joined: bool,
     origin: Origin,
-    /// It will write nothing older.
+    /// Its low-water mark: it will write nothing older.
     clear: Time,
     /// The last message to it, and the last that it has merged.
     number: u64,
@@ -329,7 +329,7 @@ impl Region {
         }
     }
 
-    /// A write of the region itself.
+    /// Stamps a write by the hub itself.
     fn write(&mut self, moment: Moment, key: Key, value: Option<Bytes>) -> Change {
         let before = self.table.row(key.space, &key.name);
         let seen = before.map_or(Time::ZERO, |row| row.stamp.time);
@@ -409,7 +409,7 @@ impl Region {
         }
     }
 
-    /// Takes an actor's report of its durable writes.
+    /// Handles an actor's report of its durable writes.
     pub fn on_up(&mut self, actor: usize, up: Up) {
         let Some(local) = self.actors.get_mut(actor) else {
             return;
@@ -591,7 +591,7 @@ impl Region {
         actors.all(|local| !local.asked && local.taken == local.number)
     }
 
-    /// The next record for the disk, with the number for [`on_durable`](Self::on_durable).
+    /// The next record to log, with its ticket for [`on_durable`](Self::on_durable).
     pub fn poll_record(&mut self) -> Option<(u64, Record)> {
         self.records.pop_front()
     }
@@ -610,7 +610,7 @@ impl Region {
         Some((at, down))
     }
 
-    /// The next packet, and the address that it goes to.
+    /// The next packet, and its destination address.
     pub fn poll_packet(&mut self) -> Option<(Box<str>, Bytes)> {
         self.packets.pop_front()
     }

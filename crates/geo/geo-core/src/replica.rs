@@ -121,7 +121,7 @@ struct Update {
 pub struct Overflow;
 
 impl Replica {
-    /// Keys that are [fetched](Self::fetch) at once.
+    /// The number of keys that are [prefetched](Self::fetch) together.
     pub const TOGETHER: usize = TOGETHER;
 
     /// An empty replica, which is not ready until its first update.
@@ -407,13 +407,13 @@ impl Replica {
         self.shifts.push(shift);
     }
 
-    /// The last message of the region that is merged completely.
+    /// The number of the last fully merged update from the hub.
     #[must_use]
     pub const fn taken(&self) -> u64 {
         self.taken
     }
 
-    /// Whether everything that a session has seen is here.
+    /// Whether this replica has every write that a session has seen.
     #[must_use]
     pub fn covers(&self, session: &Session) -> bool {
         self.missing(session).next().is_none()

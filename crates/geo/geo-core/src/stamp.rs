@@ -14,7 +14,7 @@ impl Time {
     /// The earliest time.
     pub const ZERO: Self = Self(0);
 
-    /// The number that it is stored as.
+    /// A time from its raw representation.
     #[must_use]
     pub const fn from_raw(raw: u64) -> Self {
         Self(raw)
@@ -26,7 +26,7 @@ impl Time {
         Self(millis << COUNTER_BITS)
     }
 
-    /// The number that it is stored as.
+    /// The raw representation.
     #[must_use]
     pub const fn raw(self) -> u64 {
         self.0
@@ -68,13 +68,13 @@ impl Origin {
         Self(life.0 << 16 | number as u64)
     }
 
-    /// The number that it is stored as.
+    /// An origin from its raw representation.
     #[must_use]
     pub const fn from_raw(raw: u64) -> Self {
         Self(raw)
     }
 
-    /// The number that it is stored as.
+    /// The raw representation.
     #[must_use]
     pub const fn raw(self) -> u64 {
         self.0
@@ -104,7 +104,7 @@ impl Life {
         Self(random & ((1 << 48) - 1))
     }
 
-    /// The number.
+    /// The raw representation.
     #[must_use]
     pub const fn raw(self) -> u64 {
         self.0

@@ -47,8 +47,7 @@ pub(crate) const fn leaf_of(hash: u64) -> usize {
     (hash % LEAVES as u64) as usize
 }
 
-/// A key's hash: the same in every version of the program (FNV-1a, and a mixer so that every bit
-/// counts).
+/// A key's hash, stable across versions: FNV-1a, with a finalizer that mixes all bits.
 pub(crate) fn hash_of(space: Space, name: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325 ^ space.number() as u64;
     for &byte in name {
@@ -57,7 +56,7 @@ pub(crate) fn hash_of(space: Space, name: &[u8]) -> u64 {
     mix(hash)
 }
 
-/// `SplitMix64`'s finisher.
+/// The `SplitMix64` finalizer.
 const fn mix(mut word: u64) -> u64 {
     word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -5,7 +5,7 @@ use crate::stamp::{Life, Origin, Stamp, Time};
 /// For each origin, the time up to which its writes are present or superseded.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Vector {
-    /// In the order of the origins, each once.
+    /// Sorted by origin, without duplicates.
     times: Vec<(Origin, Time)>,
 }
 

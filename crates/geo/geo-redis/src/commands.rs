@@ -28,7 +28,7 @@ const TRANSACTION: &str = "a transaction cannot exclude writes in other regions"
 const CLAIM: &str = "two regions could both take the same value";
 const REWRITE: &str = "concurrent changes in two regions would overwrite each other";
 
-/// A command of the table. Its index is also its place in the [`catalogue`].
+/// An index into the command table, and also into the [`catalogue`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Command(pub(crate) usize);
 
@@ -274,7 +274,7 @@ pub(crate) fn wrong_arity(name: &str) -> String {
     format!("ERR wrong number of arguments for '{name}' command")
 }
 
-/// The start of a client's word, for an error message.
+/// A truncated argument, for an error message.
 pub(crate) fn quoted(word: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&word[..word.len().min(128)])
 }

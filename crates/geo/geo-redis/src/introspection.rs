@@ -1,4 +1,4 @@
-//! `INFO`, `COMMAND` and `CONFIG GET`: what clients and tools ask about the server.
+//! Server introspection: `INFO`, `COMMAND` and `CONFIG GET`.
 
 use kv_core::glob_match;
 use resp::{Encoder, Request};
@@ -6,7 +6,7 @@ use resp::{Encoder, Request};
 use crate::acl::write_list;
 use crate::commands::{Command, Keys, Kind, is};
 
-/// The version of Redis whose commands these are.
+/// The Redis version that the server reports.
 pub(crate) const REDIS_VERSION: &str = "7.2.0";
 
 /// The facts that `INFO` reports about a region.

@@ -22,7 +22,7 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// The capacity of each buffer that an idle connection keeps.
 const BYTES_KEPT: usize = 64 << 10;
 
-/// Commands that wait to run, and the replies that wait to be sent.
+/// Queued commands, and their unsent replies.
 #[derive(Debug, Default)]
 pub struct Pipeline {
     /// Encoded replies. The connection adds its own, and removes what it has sent.

@@ -138,7 +138,8 @@ fn page(
     live.map(|cell| Bytes::copy_from_slice(cell.name)).collect()
 }
 
-/// The registers of a key with an expiry record that can go, and whether that ends an expired key.
+/// The reclaimable registers of a key with an expiry record, and whether deleting them completes
+/// the removal of an expired key.
 fn expired(view: View<'_>, key: &[u8], horizon: Time) -> (Vec<Victim>, bool) {
     let is_old = |time: Time| time < horizon;
     let head = view.head(key);
@@ -168,7 +169,7 @@ fn expired(view: View<'_>, key: &[u8], horizon: Time) -> (Vec<Victim>, bool) {
     (victims, true)
 }
 
-/// The hidden registers of a renewed key that can go. Its marker and records follow the last one.
+/// The reclaimable hidden registers of a renewed key. Its marker and records are deleted last.
 fn renewed(view: View<'_>, marker: Bytes, horizon: Time) -> Vec<Victim> {
     let Some(key) = marked_key(&marker) else {
         return Vec::new();

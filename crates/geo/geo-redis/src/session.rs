@@ -1,4 +1,4 @@
-//! The state of one Redis connection: who it is, what it may run, and the commands about itself.
+//! The state of one Redis connection: authentication, authorization and connection commands.
 
 use std::sync::Arc;
 
@@ -96,8 +96,8 @@ impl Session {
         self.account.is_some()
     }
 
-    /// Takes new users. Returns false if the client's credentials have been revoked, so that the
-    /// connection must be closed. A client that had shown none may still authenticate.
+    /// Applies a new set of users. Returns false if the client's credentials have been revoked, so
+    /// that the connection must be closed. A client that has presented none may still authenticate.
     pub fn refresh(&mut self, users: Arc<Users>) -> bool {
         let had_account = self.is_authenticated();
         (self.account, self.users) = (users.admit(&self.login), users);
@@ -105,7 +105,7 @@ impl Session {
         self.is_authenticated() || !had_account || is_anonymous
     }
 
-    /// Keeps a client signed in that has replaced its own password.
+    /// Keeps a client authenticated after it has changed its own password.
     pub fn changed(&mut self, account: &Account) {
         if let Some(hash) = account.user.passwords.last()
             && account.name == self.login.name

@@ -1,4 +1,4 @@
-//! Users as replicated records, and the decision who a client is.
+//! Users as replicated records, and client authentication.
 //!
 //! Every creation of a user has a random *generation*. Its rules are one last-writer-wins register.
 //! A removal is a separate, permanent register for that generation, so an edit in a partitioned
@@ -83,7 +83,7 @@ pub enum Proof {
 pub enum UserError {
     /// The user `default` always exists.
     Default,
-    /// The change could not be undone.
+    /// No administrator would remain, so the change could not be undone.
     NoAdministrator,
     /// The records have reached their size limit.
     Full,

@@ -75,7 +75,7 @@ pub(crate) struct Head<'a> {
     pub(crate) expiry: Option<Cell<'a>>,
 }
 
-/// What a Redis key holds.
+/// The type and value of a Redis key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Content<'a> {
     Missing,

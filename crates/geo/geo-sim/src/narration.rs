@@ -1,4 +1,4 @@
-//! Regions, packets and operations in words, for a replay.
+//! Text descriptions of regions, packets and operations, for a replay.
 
 use geo::actors::{Answer, Answers, Operation};
 use geo_core::{Packet, Space, State};

@@ -156,7 +156,7 @@ impl Net for PendingIo {
     }
 }
 
-/// A region that runs.
+/// A running region.
 pub(crate) struct Node {
     pub(crate) writer: u64,
     stage: Stage,

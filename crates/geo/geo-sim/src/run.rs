@@ -16,7 +16,7 @@ use crate::disasters::{Disasters, FollowUp, set_clock};
 use crate::node::{Node, Start};
 use crate::scenario::Scenario;
 
-/// Runs that shrinking may take.
+/// The limit on runs for shrinking a failure.
 const SHRINK_RUNS_MAX: usize = 40;
 
 /// A scheduled action of the harness.
@@ -220,7 +220,7 @@ fn start(world: &mut World<Node, Task>, node: NodeId) -> Result<(), Violation> {
     Ok(())
 }
 
-/// All nodes run, are connected, and have correct clocks and fast disks.
+/// Ends all faults: every node runs, is connected, and has a correct clock and a fast disk.
 fn end_trouble(world: &mut World<Node, Task>, disk_options: DiskOptions) {
     let text = "Fault injection ends and clients stop. All regions must now converge.";
     world.narrate(Topic::Story, None, || text.to_owned());

@@ -54,7 +54,7 @@ pub struct Summary {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The region refused or broke off the backup.
+    /// The region refused or aborted the backup.
     #[error("the backup was interrupted: {}", .0.message())]
     Source(#[from] Status),
     /// The file is not a backup.
@@ -66,7 +66,7 @@ pub enum BackupError {
     /// The file is truncated, or a checksum is wrong.
     #[error("the backup is truncated or damaged at byte {0}")]
     Damaged(u64),
-    /// The target of a restore has contents.
+    /// The target directory of a restore is not empty.
     #[error("{} is not empty: restore into a new directory", .0.display())]
     NotEmpty(PathBuf),
     /// A file could not be read or written.
@@ -80,7 +80,7 @@ pub enum BackupError {
     Owner(#[from] PlaceError),
 }
 
-/// Yields a snapshot as the pieces of a backup file.
+/// Encodes a snapshot as the chunks of a backup file.
 pub(crate) struct Encoder {
     snapshot: Snapshot,
     head: Option<Bytes>,

@@ -147,7 +147,7 @@ fn status_of(refusal: &Refusal) -> Status {
     }
 }
 
-/// A name that clients may write to.
+/// Validates a key that a client writes to.
 fn key(key: Bytes) -> Result<Bytes, Status> {
     if key
         .first()
@@ -165,7 +165,7 @@ fn owned(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// A key, or a name, that isn't too long.
+/// Checks the length of a key or name.
 fn short(key: Bytes) -> Result<Bytes, Status> {
     if key.len() > KEY_BYTES_MAX {
         let text = format!("a key has up to {KEY_BYTES_MAX} bytes, not {}", key.len());

@@ -127,7 +127,7 @@ impl Failures {
             .is_some_and(|at| at.elapsed() < FAILURE_LASTS)
     }
 
-    /// Takes the outcome of a write, and logs the start and the end of a series of failures. One
+    /// Records the outcome of a write, and logs the start and the end of a series of failures. One
     /// success does not end it: on a full disk, small writes still fit while large ones fail.
     fn note(&self, outcome: &Result<(), Arc<str>>) {
         let mut last = self.last.lock();

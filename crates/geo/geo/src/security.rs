@@ -16,7 +16,7 @@ use tonic::{Request, Status};
 /// The limit on distinct warnings about misconfigured peers.
 const WARNINGS_MAX: usize = 256;
 
-/// The settings that decide who may connect.
+/// The access control settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Security {
     pub(crate) reach: Reach,

@@ -57,13 +57,13 @@ pub type Services = Arc<dyn Fn(Local, Routes) -> Routes + Send + Sync>;
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// Its name, which no other region has.
+    /// Its unique name.
     pub region: String,
     /// The address that it listens on.
     pub host: String,
     /// The replication port. The actors listen on the ports after it; 0 selects free ports.
     pub port: u16,
-    /// Actors that answer clients.
+    /// The number of query actors.
     pub actors: usize,
     /// Other regions, as host:port.
     pub joins: Vec<String>,
@@ -367,7 +367,7 @@ impl Server {
         &self.actors
     }
 
-    /// Where Redis clients connect, if [`Options::resp_listen`] is set.
+    /// The address of the Redis listener, if [`Options::resp_listen`] is set.
     #[must_use]
     pub const fn resp_address(&self) -> Option<SocketAddr> {
         self.resp_address

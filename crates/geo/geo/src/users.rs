@@ -1,4 +1,4 @@
-//! Authentication for all client listeners, and changes of users.
+//! Authentication for all client listeners, and user management.
 //!
 //! The users are replicated records. A task rereads them whenever the region's first actor reports
 //! a change, so authentication never involves another region.
@@ -34,11 +34,11 @@ struct Shared {
     changing: Mutex<()>,
 }
 
-/// The users as far as the region knows them.
+/// The region's current view of the users.
 #[derive(Clone, Debug)]
 pub(crate) struct Directory {
     users: Arc<Users>,
-    /// Why there may be users that the region does not know.
+    /// The reason why this view may be incomplete.
     doubt: Option<Refusal>,
     security: Security,
 }

@@ -1,4 +1,4 @@
-//! The sending end: a queue for one other node, and the task that empties it.
+//! The sending side: a queue for one remote node, and the task that drains it.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -21,7 +21,7 @@ use super::{
     VERSION,
 };
 
-/// Pauses between attempts to connect.
+/// The bounds of the reconnect backoff.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -29,7 +29,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// Frames that are ready before the connection takes them.
+/// Frames buffered ahead of the connection.
 const FRAMES_AHEAD: usize = 2;
 
 /// The overhead counted for each message.
@@ -48,7 +48,7 @@ impl Letter {
     }
 }
 
-/// Everything that waits for one other node.
+/// The outgoing queue for one remote node.
 pub(crate) struct Link {
     life: u64,
     address: Box<str>,
@@ -60,7 +60,7 @@ struct Queue {
     /// Unacknowledged messages, numbered consecutively.
     letters: VecDeque<Letter>,
     bytes: usize,
-    /// The number of the first of them, or of the next one to come.
+    /// The sequence number of the first of them, or of the next message if there are none.
     first: u64,
     /// How many of them were sent on the current connection.
     sent: usize,
@@ -190,7 +190,7 @@ pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
     }
 }
 
-/// One connection, from its first frame to its end.
+/// Runs one connection until it ends.
 async fn run_connection(link: &Link, connect: &Connect) -> Result<(), String> {
     let endpoint = Endpoint::from_shared(format!("http://{}", link.address));
     let endpoint = endpoint

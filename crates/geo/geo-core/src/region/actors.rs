@@ -10,13 +10,13 @@ use crate::share::{BACKLOG_DIVISOR, Share, SharedTable};
 use crate::table::Table;
 use crate::vector::Vector;
 
-/// Changes in one message to an actor.
+/// The limit on changes in one message to an actor.
 const DOWN_CHANGES_MAX: usize = 1 << 16;
 
 /// A backlog is small up to one key for this many bytes of a packet: 131,072 keys by default.
 const BACKLOG_KEY_BYTES: usize = 32;
 
-/// New segments alone are worth a message once the table has this many keys.
+/// From this many keys on, new segments are sent to the actors even if nothing else has changed.
 const SHARED_KEYS_MIN: usize = 1 << 10;
 
 impl Region {

@@ -23,7 +23,7 @@ use crate::region::{Moment, REGIONS_MAX, Region};
 use crate::stamp::Life;
 use crate::vector::Vector;
 
-/// A packet that arrives this long after its sender was replaced is not merely late.
+/// A packet that arrives this long after its sender was replaced shows that it is still running.
 const LATE_MAX: Duration = Duration::from_secs(2);
 
 /// A second process that uses a peer's name.

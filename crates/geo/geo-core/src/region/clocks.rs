@@ -49,7 +49,7 @@ impl Correction {
     }
 }
 
-/// This region's clock among the others.
+/// The state of this region's clock relative to its peers'.
 #[derive(Debug)]
 pub(super) struct Clocks {
     correction_ms: i64,
@@ -270,7 +270,7 @@ impl Clocks {
 }
 
 impl Peer {
-    /// How far its clock is ahead of the wall clock, if it is heard.
+    /// How far the peer's clock is ahead of the wall clock, if the peer is reachable.
     pub(super) fn offset_ms(&self, moment: Moment) -> Option<i64> {
         (self.offsets.ahead_ms()).filter(|_| self.is_heard(moment.now))
     }

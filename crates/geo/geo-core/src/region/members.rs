@@ -107,7 +107,7 @@ impl Region {
             && Meta::Vacated.get(&self.table, &seed.address).is_none()
     }
 
-    /// Elects heirs, and takes over the coins that fall to this region.
+    /// Elects heirs, and takes over the coins that this region inherits.
     pub(super) fn inherit(&mut self, moment: Moment) {
         let table = &self.table;
         // A late packet can bring back the peer of a forgotten region.

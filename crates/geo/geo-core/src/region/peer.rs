@@ -74,7 +74,7 @@ pub(super) struct Peer {
     pub(super) rival: Option<Rival>,
     /// Its clock is behind its own timestamps.
     pub(super) is_clock_suspect: bool,
-    /// The latest timestamp that it may have accepted from us without saying so yet.
+    /// The latest timestamp that it may have accepted from us but not acknowledged yet.
     pub(super) offered: Time,
     /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Life>,
@@ -162,7 +162,7 @@ pub(super) struct Incoming {
     pub(super) told: Vector,
     /// The local keys that a full resync has not sent yet.
     pub(super) missing: Option<BTreeSet<Key>>,
-    /// The oldest and the newest that wait. Under load, the newest alone might wait forever.
+    /// The oldest and the newest pending entries. Under load, the newest alone might wait forever.
     forwarded: Vec<Forwarded>,
 }
 
@@ -225,7 +225,7 @@ impl Peer {
         (self.is_stale, self.owes) = (true, true);
     }
 
-    /// Takes the greeting and the marks of an admitted packet.
+    /// Processes the greeting and the marks of an admitted packet.
     pub(super) fn on_admitted(&mut self, now: Instant, packet: &Packet, marks: Option<Marks>) {
         let stage = marks.map_or(Stage::Established, |marks| marks.stage);
         let marks = marks.unwrap_or_default();
@@ -254,7 +254,7 @@ impl Peer {
         self.address = Some(hello.address.clone());
     }
 
-    /// It has restarted, or this is its first packet.
+    /// Resets the state for a new incarnation: after a restart, or on the peer's first packet.
     fn begin(&mut self, life: Life, known: &Vector) {
         self.life = Some(life);
         // This is less than before if it was restored from an old copy.

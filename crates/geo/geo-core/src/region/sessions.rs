@@ -9,7 +9,7 @@ use crate::region::{Moment, Region};
 use crate::stamp::Life;
 use crate::vector::Vector;
 
-/// Writers with lost writes that are remembered. Beyond that they are detected again.
+/// The limit on recorded writers with lost writes. Beyond it, losses are detected again.
 pub(crate) const LOST_WRITERS_MAX: usize = 4_096;
 
 /// Writes that sessions need not wait for.

@@ -61,7 +61,7 @@ pub(super) struct Membership {
     waits_until: Instant,
     /// The end of [`TOMBSTONE_WAIT`].
     pub(super) keeps_until: Instant,
-    /// When a region last said that the name is taken.
+    /// When a peer last rejected this region because its name is in use.
     pub(super) rejected_at: Option<Instant>,
     /// Senders whose packets were ignored, and when that last happened.
     pub(super) ignored: BTreeMap<(Box<str>, Ignored), Instant>,

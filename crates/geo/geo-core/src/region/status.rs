@@ -22,7 +22,7 @@ pub struct Status {
     pub correction_ms: i64,
     /// The number of future timestamps that were corrected.
     pub exchanged: u64,
-    /// Conflicts that are remembered.
+    /// The number of recorded conflicts.
     pub conflicts: u64,
     /// Another region has the same name.
     pub namesake: bool,

@@ -49,7 +49,7 @@ impl Replica {
         update.changes = changes.into_iter();
     }
 
-    /// Compares every row.
+    /// Merges a table by comparing every row.
     fn load(&mut self, table: Table, seen: &mut impl FnMut(&Key, &Entry)) {
         let former = core::mem::replace(&mut self.table, table);
         let (mut own, mut kept) = (former.all().peekable(), Vec::new());

@@ -27,7 +27,7 @@ struct OwnValue {
 }
 
 impl Overruled {
-    /// Another region's change has replaced an own part.
+    /// Records that another region's change has replaced an own part.
     pub(super) fn note(&mut self, before: &Change, change: &Change) {
         if before.entry.value == change.entry.value {
             self.0.remove(&change.key);
@@ -49,7 +49,7 @@ impl Overruled {
         }
     }
 
-    /// The writes in flight to disk have failed.
+    /// Schedules the rewrites again after the log writes in flight have failed.
     pub(super) fn write_again(&mut self) {
         for truth in self.0.values_mut() {
             truth.is_written = false;

@@ -7,7 +7,7 @@ use core::hint::black_box;
 
 const CACHE_LINE_BYTES: usize = 64;
 
-/// Starts to load the cache line at an address, which need not be valid. Only on x86-64.
+/// Prefetches the cache line at an address, which need not be valid. Only on x86-64.
 #[inline]
 pub(crate) fn prefetch<T>(address: *const T) {
     #[cfg(target_arch = "x86_64")]
@@ -24,7 +24,7 @@ pub(crate) fn prefetch<T>(address: *const T) {
     let _ = address;
 }
 
-/// Starts to load an item of a slice, or of its spare capacity.
+/// Prefetches an item of a slice, or of its spare capacity.
 #[inline]
 pub(super) fn prefetch_item<T: Copy>(items: &[T], at: usize) {
     if cfg!(target_arch = "x86_64") {
@@ -34,7 +34,7 @@ pub(super) fn prefetch_item<T: Copy>(items: &[T], at: usize) {
     }
 }
 
-/// Starts to load the three cache lines from an offset on, which hold a typical record.
+/// Prefetches three cache lines, the size of a typical record, starting at an offset.
 #[inline]
 pub(super) fn prefetch_record(records: &[u8], offset: usize) {
     for line in 0..3 {

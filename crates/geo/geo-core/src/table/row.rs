@@ -162,7 +162,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Starts to load a table's record into the cache.
+    /// Prefetches a table's record.
     #[inline]
     pub(super) fn prefetch(self) {
         match self {

@@ -29,7 +29,7 @@ pub(super) struct Segment {
     records: Box<[u8]>,
     /// The offset of each record, in key order.
     offsets: Box<[u32]>,
-    /// Finds ordinals.
+    /// Maps hashes to ordinals.
     index: Index,
     large: Vec<Change>,
     /// The size of all rows, including large ones.

@@ -15,7 +15,7 @@ use geo_core::{
 
 use crate::actors::{Journal, Net, QueryMessage, Wall};
 
-/// Keys written in one step of a checkpoint, and their bytes unless it is a single one.
+/// The limits on keys and bytes in one checkpoint step. A single key may exceed the byte limit.
 const STEP_KEYS: usize = 2_048;
 const STEP_BYTES: usize = 1 << 20;
 
@@ -92,7 +92,7 @@ pub struct Hub {
     /// Messages that found a full mailbox; at most one for each actor.
     stuck: Vec<Option<(Down, Share, Access)>>,
     journal: Option<Arc<dyn Journal>>,
-    /// Records that wait for the disk to have room.
+    /// Records that wait for room in the log's queue.
     unwritten: VecDeque<(u64, Bytes)>,
     /// The records being written to disk, and those that it refused.
     writing: VecDeque<(u64, Bytes)>,
@@ -239,7 +239,7 @@ impl Hub {
         outcome.map_err(|error| format!("cannot log changes from other regions: {error}").into())
     }
 
-    /// Writes the next piece of a checkpoint, if one is due. Concurrent changes stay in the log.
+    /// Writes the next chunk of a checkpoint, if one is due. Concurrent changes stay in the log.
     fn write_checkpoint(&mut self) -> Work {
         let Some(journal) = &self.journal else {
             return Work::Done;

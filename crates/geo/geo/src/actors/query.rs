@@ -26,7 +26,7 @@ pub use transaction::Transaction;
 use transaction::Transactions;
 use waiting::Call;
 
-/// Changes merged before clients have their turn again, plus two for each of their operations.
+/// Changes merged before yielding to clients, plus two for each client operation.
 const STEP_CHANGES: usize = 256;
 
 /// Bytes of changes in one record, unless one call has more.
@@ -207,8 +207,8 @@ impl Query {
         self.enqueue(context, pending);
     }
 
-    /// Takes changes from the region. A restriction applies at once, a relaxation only when the
-    /// replica has caught up.
+    /// Queues an update from the hub. A restriction of access applies at once, a relaxation only
+    /// when the replica has caught up.
     fn update(&mut self, down: Down, share: Share, access: Access) {
         // A message for the actor that ran here before a panic is obsolete.
         if down.start == self.start {

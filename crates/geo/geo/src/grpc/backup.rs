@@ -11,7 +11,7 @@ use crate::grpc::{ADMINISTRATION, gone, status_of};
 use crate::proto as pb;
 use crate::users::Caller;
 
-/// Encoded pieces that wait for a slow client.
+/// The limit on encoded chunks buffered for a slow client.
 const PIECES_MAX: usize = 2;
 
 type Response = Result<pb::BackupResponse, Status>;

@@ -1,4 +1,4 @@
-//! `Query.Pipeline`: batches one after another in one call.
+//! `Query.Pipeline`: a stream of batches in one call.
 
 use actors::{ActorRef, Reply};
 use tokio::sync::{mpsc, oneshot};

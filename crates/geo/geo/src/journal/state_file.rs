@@ -88,7 +88,7 @@ enum Piece {
 }
 
 impl StateFile {
-    /// Starts the thread. It tells `log` up to where to compact.
+    /// Starts the thread. It sends `log` the position up to which to compact.
     pub(super) fn start(
         dir: &Path,
         log: SyncSender<Item>,

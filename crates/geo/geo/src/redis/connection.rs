@@ -264,7 +264,7 @@ impl Connection {
         })
     }
 
-    /// Takes the current users. Fails if the client's credentials have been revoked.
+    /// Reloads the users. Fails if the client's credentials have been revoked.
     fn refresh(&mut self) -> io::Result<()> {
         let users = (self.directory.borrow_and_update().users_for(&self.peer)).cloned();
         self.unavailable = users.as_ref().err().cloned();
@@ -290,7 +290,7 @@ impl Connection {
         Encoder::new(&mut self.pipeline.output, self.session.protocol())
     }
 
-    /// Sends what the socket takes at once, or everything if too much is unread.
+    /// Sends what the socket accepts without blocking, or everything if too much is unread.
     async fn send_some(&mut self) -> io::Result<()> {
         tokio::select! {
             biased;

@@ -14,7 +14,7 @@ use tokio::time::MissedTickBehavior;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// The fewest changes in an interval of a burst.
+/// The minimum number of changes per interval that counts as a burst.
 const BURST_CHANGES_MIN: u64 = 2_000;
 
 /// A burst ends after this many intervals with fewer: before the hub packs its idle partitions.

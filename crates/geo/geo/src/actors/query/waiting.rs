@@ -75,7 +75,7 @@ impl Query {
         }
     }
 
-    /// What keeps a call from running, and how long it may wait.
+    /// The reason why a call cannot run yet, and how long it may wait.
     fn obstacle(&self, call: &Call) -> Option<(Refusal, Duration)> {
         let Batch {
             session,
