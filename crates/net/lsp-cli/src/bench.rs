@@ -18,14 +18,14 @@ use tokio::sync::Semaphore;
 use super::ending::{self, Delivery};
 use super::{ProtocolArgs, ServerArgs, counted, echo, version_name};
 
-/// A message begins with its number and the time at which it was due.
+/// A message begins with its sequence number and its scheduled send time.
 const STAMP_BYTES: usize = 16;
-/// Echoes that are taken at once.
+/// The limit on echoes read in one batch.
 const BATCH_MESSAGES_MAX: usize = 64;
-/// After Ctrl-C, how long to wait for the next echo, and then for the last acknowledgements: an
-/// end that doesn't answer must not keep this one.
+/// After Ctrl-C, the timeout for the next echo, and then for the last acknowledgements, so that an
+/// unresponsive peer cannot block the exit.
 const GRACE: Duration = Duration::from_secs(1);
-/// The longest latency that is told apart, in microseconds: a minute.
+/// The highest latency that the histogram resolves, in microseconds: one minute.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
 /// Measure messages a second and round trips against `kontiki lsp echo`.
@@ -57,7 +57,7 @@ pub(crate) struct BenchArgs {
     protocol: ProtocolArgs,
 }
 
-/// What was measured.
+/// The benchmark's results.
 #[derive(Clone, Debug, Serialize)]
 struct Outcome {
     version: &'static str,
@@ -184,7 +184,7 @@ async fn measure(
     Ok(outcome)
 }
 
-/// What came back so far.
+/// Statistics of the echoes received so far.
 struct Echoes {
     begun: Instant,
     count: u64,
@@ -200,8 +200,8 @@ impl Echoes {
         })
     }
 
-    /// Takes an echo and those that are there behind it; how many. Not all for ever: others
-    /// have their turn.
+    /// Records an echo and those queued behind it, and returns their number. The batch is bounded
+    /// so that other tasks can run.
     fn take(&mut self, client: &Client, first: Bytes) -> Result<usize> {
         let mut next = Some(first);
         let mut batch = 0;
@@ -226,7 +226,7 @@ impl Echoes {
         Ok(batch)
     }
 
-    /// What it comes to, with messages of so many bytes.
+    /// Computes the results for messages of `bytes` bytes.
     fn outcome(&self, bytes: usize, stats: Option<Stats>) -> Outcome {
         let seconds = self.begun.elapsed().as_secs_f64();
         #[expect(clippy::cast_precision_loss, reason = "for people")]
@@ -250,11 +250,11 @@ impl Echoes {
     }
 }
 
-/// The half that writes.
+/// The sending task.
 struct Sender {
     client: Arc<Client>,
     room: Arc<Semaphore>,
-    /// How many messages were written: what is left of it when it is stopped.
+    /// The number of messages written. Shared, so that it survives the task's cancellation.
     written: Arc<AtomicU64>,
     begun: Instant,
     length: Duration,
@@ -263,7 +263,7 @@ struct Sender {
 }
 
 impl Sender {
-    /// Sends until the time is over. May be stopped wherever it waits.
+    /// Sends until the deadline. Cancel-safe.
     async fn run(self) -> Result<()> {
         let mut number = 0;
         loop {

@@ -41,18 +41,18 @@ pub(crate) async fn run(args: EchoArgs) -> Result<ExitCode> {
     Ok(delivery.code())
 }
 
-/// What an echo server did so far.
+/// An echo server's counters.
 #[derive(Debug, Default)]
 pub(super) struct Echoed {
     messages: u64,
-    /// Those that are connected and have sent something.
+    /// The connected clients that have sent a message.
     clients: BTreeSet<ConnId>,
 }
 
-/// Answers until the server is closed.
+/// Echoes messages until the server is closed.
 ///
-/// A client that writes and doesn't read holds up the others once its queue is full: this
-/// is a tool to try things with.
+/// A client that writes without reading blocks the others once its queue is full, which is
+/// acceptable in a diagnostic tool.
 pub(super) async fn echo(server: &Server, quiet: bool, echoed: &mut Echoed) -> Result<()> {
     loop {
         let (id, message) = server.read().await?;

@@ -1,7 +1,7 @@
-//! How the commands end: normally, or on Ctrl-C.
+//! Graceful shutdown, on completion or on Ctrl-C.
 //!
 //! In both cases, written data is delivered before the process exits; if it is not, the last line
-//! and the exit code say so. A second Ctrl-C exits at once.
+//! and the exit code report that. A second Ctrl-C exits at once.
 
 use std::fmt;
 use std::future::Future;
@@ -14,22 +14,22 @@ use lsp::{Client, CloseError, ConnId, Server};
 
 use super::counted;
 
-/// After how long it is said what is being waited for.
+/// The delay before a notice explains what the command is waiting for.
 const SILENT: Duration = Duration::from_millis(700);
 
-/// What became of what was written.
+/// The delivery status of the written messages.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Delivery {
-    /// The other end acknowledged all of it.
+    /// The peer acknowledged all of them.
     Whole,
-    /// The other end was lost before that; at most so many messages with it, if known.
+    /// The peer was lost first, with at most this many messages undelivered, if known.
     Lost { messages: usize },
     /// The close was not awaited.
     Unawaited { messages: usize },
 }
 
 impl Delivery {
-    /// 0 when everything arrived, 2 when that isn't certain.
+    /// 0 if everything was delivered, 2 if that is uncertain.
     pub(super) fn code(self) -> ExitCode {
         match self {
             Self::Whole => ExitCode::SUCCESS,
@@ -57,13 +57,13 @@ impl fmt::Display for Delivery {
     }
 }
 
-/// Closes a connection when everything that was written is acknowledged.
+/// Closes a connection, and waits until all written messages are acknowledged.
 pub(super) async fn close(client: &Client, signals: &mut Signals) -> Result<Delivery> {
     let messages = client.stats().map_or(0, |stats| stats.pending);
     drain(client.close(), messages, signals).await
 }
 
-/// Closes a server when everything that was written to these clients is acknowledged.
+/// Closes a server, and waits until all messages written to these clients are acknowledged.
 pub(super) async fn close_server(
     server: &Server,
     clients: impl IntoIterator<Item = ConnId>,

@@ -149,7 +149,7 @@ impl ListenArgs {
         Ok(resolve(&self.listen)?[0])
     }
 
-    /// Starts a server and says where it is.
+    /// Starts a server and prints its address.
     async fn bind(&self, config: Config) -> Result<Server> {
         let address = self.address()?;
         let speaks_v2 = config.core.protocol != Protocol::V1;
@@ -199,7 +199,7 @@ fn public_key(text: &str) -> Result<PublicKey, String> {
     Ok(PublicKey::new(bytes))
 }
 
-/// So many messages, in words.
+/// Formats a message count.
 fn counted(messages: u64) -> String {
     cli_base::counted::counted(messages, "message")
 }

@@ -1,4 +1,4 @@
-//! `kontiki lsp recv`: the other end of `send`.
+//! `kontiki lsp recv`: receives from `send`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,7 +18,8 @@ use super::ending::{self, Delivery};
 use super::send::{Header, Receipt, print_rate, progress};
 use super::{ListenArgs, ProtocolArgs, counted};
 
-/// What is still printed after Ctrl-C: it was acknowledged, so its sender counts on it.
+/// The limit on messages still printed after Ctrl-C. They were acknowledged, so their senders
+/// consider them delivered.
 const LEFT_MESSAGES_MAX: usize = 4_096;
 
 /// Receive a file from `kontiki lsp send`, or print every message as a line.
@@ -75,11 +76,11 @@ async fn print_lines(server: &Server, printed: &mut Printed) -> Result<()> {
     }
 }
 
-/// What was printed so far.
+/// Counts of the printed messages.
 #[derive(Debug, Default)]
 struct Printed {
     messages: u64,
-    /// Messages of those that are connected.
+    /// The count for each connected client.
     clients: BTreeMap<ConnId, u64>,
 }
 
@@ -127,7 +128,7 @@ struct Arriving {
     started: Instant,
 }
 
-/// Receives one file into a new file beside `path`, which it becomes when it is whole.
+/// Receives one file into a temporary file beside `path`, and renames it when it is complete.
 async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<ExitCode> {
     let temporary = path.with_added_extension("part");
     let mut arriving = None;
@@ -162,7 +163,7 @@ async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns when the file has its name. What has begun to arrive and didn't end stays in
+/// Returns once the file is stored under its final name. An incomplete transfer stays in
 /// `arriving`.
 async fn receive_file(
     server: &Server,
@@ -228,7 +229,7 @@ fn begin(from: ConnId, header: &Header, temporary: &Path) -> Result<Arriving> {
     })
 }
 
-/// Says why a file isn't taken, and ends the connection.
+/// Sends the reason for rejecting a file, and closes the connection.
 async fn refuse(server: &Server, id: ConnId, why: &str) -> Result<()> {
     let why = why.to_owned();
     let receipt = serde_json::to_vec(&Receipt::Failed { why })?;

@@ -1,4 +1,4 @@
-//! `kontiki lsp send`: a file, or lines.
+//! `kontiki lsp send`: sends a file, or lines of text.
 
 use std::io::{self, BufRead as _, Read as _};
 use std::path::{Path, PathBuf};
@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize};
 use super::ending::{self, Delivery};
 use super::{ProtocolArgs, ServerArgs, counted, version_name};
 
-/// A piece of a file in version 2: many datagrams, little overhead.
+/// The chunk size in version 2: many datagrams, for low overhead.
 const CHUNK_BYTES_V2: usize = 16 << 10;
-/// What is queued at most, so that the bar shows what has left.
+/// The send queue's limit. It is small, so that the progress bar tracks the data actually sent.
 const QUEUE_BYTES: usize = 256 << 10;
-/// How often the bar moves.
+/// The progress bar's refresh rate.
 const REDRAWS_PER_SECOND: u8 = 10;
 
 /// Send a file to `kontiki lsp recv --into`, or each line of standard input as a message.
@@ -37,16 +37,16 @@ pub(crate) struct SendArgs {
     protocol: ProtocolArgs,
 }
 
-/// The first message of a file: what follows it.
+/// The first message of a file transfer, which describes the file.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) struct Header {
-    /// The form of what follows; 1: pieces of the file, in order, and nothing else.
+    /// The format version. In version 1, only the file's chunks follow, in order.
     pub(super) kontiki_file: u32,
     pub(super) bytes: u64,
 }
 
-/// The answer to a file.
+/// The receiver's reply to a file transfer.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Receipt {
@@ -100,7 +100,7 @@ async fn file(client: &Client, path: &Path, signals: &mut Signals) -> Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns when the other end has stored the file: its length, and how long that took.
+/// Waits until the receiver has stored the file. Returns its length and the elapsed time.
 async fn send_file(
     client: &Client,
     path: &Path,
@@ -149,7 +149,7 @@ async fn send_file(
     Ok((bytes, started.elapsed()))
 }
 
-/// A bar on stderr, for eyes only.
+/// A progress bar on stderr, shown only on a terminal.
 pub(super) fn progress(bytes: u64, what: &str) -> Result<ProgressBar> {
     let target = ProgressDrawTarget::stderr_with_hz(REDRAWS_PER_SECOND);
     let bar = ProgressBar::with_draw_target(Some(bytes), target);

@@ -25,11 +25,11 @@ mod packet;
 
 use packet::{Direction, Seen};
 
-/// The longest datagram there is.
+/// The maximum datagram size.
 const DATAGRAM_BYTES_MAX: usize = 1 << 16;
-/// Clients at once; more are not relayed.
+/// The limit on concurrent clients. Further ones are not relayed.
 const CLIENTS_MAX: usize = 256;
-/// Loss is drawn in parts of a million.
+/// The loss probability is in parts per million.
 const PARTS: u64 = 1_000_000;
 
 /// Relay between clients and a server, and print each packet.
@@ -86,11 +86,11 @@ pub(crate) async fn run(args: TraceArgs) -> Result<ExitCode> {
 
 struct Relay {
     socket: Arc<UdpSocket>,
-    /// All that the server's name stands for.
+    /// All addresses that the server's name resolves to.
     server: Vec<SocketAddr>,
     timeline: Arc<Mutex<Timeline>>,
     clients: HashMap<SocketAddr, Upstream>,
-    /// One task a client, for what comes back.
+    /// One task per client, which relays the server's replies.
     back: JoinSet<Result<()>>,
 }
 
@@ -99,7 +99,7 @@ struct Upstream {
     server: Arc<Server>,
 }
 
-/// The server as one client has it: a socket to each of its addresses, until one answers.
+/// One client's upstream sockets: one for each address of the server, until one answers.
 struct Server {
     sockets: Vec<UdpSocket>,
     answers: OnceLock<usize>,
@@ -136,7 +136,7 @@ impl Server {
         }
     }
 
-    /// Whether every address has refused, now that this one has.
+    /// Records that this address has refused. Returns whether no usable address remains.
     fn is_closed(&self, at: usize) -> bool {
         let refused = self.refused.fetch_or(1 << at, Ordering::Relaxed) | 1 << at;
         match self.answers.get() {
@@ -183,7 +183,7 @@ impl Relay {
         Ok(())
     }
 
-    /// Makes a socket for a new client; false if there are too many.
+    /// Creates a socket for a new client. Returns false if there are too many.
     async fn admit(&mut self, client: SocketAddr) -> Result<bool> {
         let number = self.clients.len() + 1;
         if number > CLIENTS_MAX {
@@ -208,7 +208,7 @@ impl Relay {
     }
 }
 
-/// Carries a server's packets, from one of its addresses, to one client.
+/// Relays packets from one of the server's addresses to one client.
 async fn back(
     (server, at): (Arc<Server>, usize),
     to: Arc<UdpSocket>,
@@ -242,7 +242,7 @@ fn lock(timeline: &Mutex<Timeline>) -> std::sync::MutexGuard<'_, Timeline> {
     timeline.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What was printed so far, and what is remembered of it.
+/// The trace's counters and per-client history.
 struct Timeline {
     started: Option<Instant>,
     seen: HashMap<usize, Seen>,
@@ -275,7 +275,7 @@ impl Timeline {
         }
     }
 
-    /// Prints a packet; whether it passes.
+    /// Prints a packet. Returns false if the simulated loss drops it.
     fn note(&mut self, client: usize, direction: Direction, datagram: &[u8]) -> io::Result<bool> {
         let now = Instant::now();
         let seen = self.seen.entry(client).or_default();

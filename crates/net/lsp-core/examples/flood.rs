@@ -1,8 +1,8 @@
-//! A million small messages from one end to the other, in memory.
+//! Sends a million small messages between two endpoints, in memory.
 //!
-//! What to notice: the loop in `carry` is all that a shell does, and the state machine with
-//! its JSON codec (or, with `2` as argument, version 2 with its cipher) is the only work. So the time that this takes, divided by a million, is
-//! what a message costs before any system call:
+//! The loop in `carry` is all that a shell does, so the only work is the state machine and its JSON
+//! codec (or, with the argument `2`, version 2 and its cipher). The run time divided by a million
+//! is the cost of a message without system calls:
 //!
 //! ```text
 //! cargo build --release -p lsp-core --example flood && time target/release/examples/flood
@@ -63,7 +63,7 @@ fn main() -> Result<(), Box<dyn core::error::Error>> {
 const SERVER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
 const CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 2);
 
-/// Takes what each end wants to send to the other.
+/// Delivers each endpoint's pending datagrams to the other.
 fn carry(client: &mut Endpoint, server: &mut Endpoint, now: Instant) {
     let mut datagram = Vec::new();
     while client.poll_transmit(now, &mut datagram).is_some() {

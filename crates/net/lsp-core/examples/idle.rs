@@ -1,8 +1,8 @@
-//! Ten thousand connections that were busy once, and have nothing more to say.
+//! Measures ten thousand connections that are idle after a burst of traffic.
 //!
-//! What to notice: an idle connection is one timer and one heartbeat an epoch, and it keeps
-//! no memory of busier times. Peak memory divided by ten thousand is what one costs, and
-//! the time of the run divided by the 320 s of the connections' time is the share of a core:
+//! An idle connection costs one timer and one heartbeat per epoch, and releases its buffers. Peak
+//! memory divided by ten thousand is the cost of one connection. The run time divided by the 320 s
+//! of virtual time is the CPU usage, as a fraction of a core:
 //!
 //! ```text
 //! cargo build --release -p lsp-core --example idle && command time -v target/release/examples/idle
@@ -16,9 +16,9 @@ use lsp_core::{Config, ConnId, Endpoint, Message, SeqNum, wire};
 use stdx::Instant;
 
 const CONNECTIONS: u16 = 10_000;
-/// Connections are busy in so many groups, one group after the other.
+/// The number of groups of connections. One group is busy at a time.
 const GROUPS: u16 = 50;
-/// Two minutes, after the last was busy.
+/// Two minutes of idling after the last burst.
 const EPOCHS: u32 = 60;
 
 fn main() -> Result<(), Box<dyn core::error::Error>> {
@@ -51,7 +51,7 @@ fn main() -> Result<(), Box<dyn core::error::Error>> {
     Ok(())
 }
 
-/// One epoch, in which every client says that it lives.
+/// Runs one epoch, in which every client sends a heartbeat.
 fn pass_epoch(server: &mut Endpoint, now: &mut Instant, epoch: Duration, clients: u16) -> u64 {
     let mut datagrams = 0;
     for client in 0..clients {
@@ -64,7 +64,7 @@ fn pass_epoch(server: &mut Endpoint, now: &mut Instant, epoch: Duration, clients
     datagrams
 }
 
-/// A hundred messages from the server, acknowledged; and one from the client, read.
+/// The server sends a hundred messages, which are acknowledged, and reads one from the client.
 fn burst(server: &mut Endpoint, now: Instant, client: u16, id: ConnId) {
     while let Some((handle, _)) = server.poll_event() {
         for _ in 0..100 {
@@ -93,7 +93,7 @@ fn burst(server: &mut Endpoint, now: Instant, client: u16, id: ConnId) {
     sent(server, later);
 }
 
-/// Takes what the server wants to send; how many datagrams.
+/// Drains the server's pending datagrams, and returns their number.
 fn sent(server: &mut Endpoint, now: Instant) -> u64 {
     let mut datagrams = 0;
     let mut buffer = Vec::new();

@@ -1,8 +1,8 @@
-//! Ten thousand connections of version 2, both ends of each, busy once and idle since.
+//! Measures both ends of ten thousand version 2 connections that are idle after a burst of traffic.
 //!
-//! What to notice: peak memory divided by the twenty thousand ends is what one costs (peak of
-//! a run with `1` instead is what the program itself takes), and the time of the run divided
-//! by the 120 s of the connections' time is the share of a core for both ends:
+//! Peak memory divided by the twenty thousand ends is the cost of one; a run with the argument `1`
+//! gives the program's baseline. The run time divided by the 120 s of virtual time is the CPU usage
+//! of both ends, as a fraction of a core:
 //!
 //! ```text
 //! cargo build --release -p lsp-core --example idle_v2
@@ -63,12 +63,12 @@ fn main() -> Result<(), Box<dyn core::error::Error>> {
     Ok(())
 }
 
-/// Each connection has an address of its own, the same seen from both ends.
+/// Each connection has its own address, which both ends use.
 fn address(number: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::new(10, 0, 0, 1), 1_000 + number))
 }
 
-/// Carries what both ends want to send until they are quiet; how many datagrams.
+/// Exchanges datagrams until neither endpoint has any to send, and returns their number.
 fn carry(client: &mut Endpoint, server: &mut Endpoint, now: Instant) -> u64 {
     let mut buffer = Vec::new();
     let mut carried = 0;

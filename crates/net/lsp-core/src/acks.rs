@@ -12,23 +12,23 @@ use crate::config::Acks;
 use crate::limits::ACKS_PENDING_MAX;
 use crate::message::{ConnId, Message, SeqNum};
 
-/// What is to be acknowledged on one connection.
+/// The pending acknowledgements of one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct AckQueue {
     acks: Acks,
     /// In the order of arrival; used by [`Acks::Each`].
     each: VecDeque<SeqNum>,
-    /// Beyond a gap when they arrived; used by [`Acks::Coalesced`].
+    /// Messages that arrived out of order; used by [`Acks::Coalesced`].
     beyond: BTreeSet<SeqNum>,
-    /// What is in order; used by [`Acks::Coalesced`].
+    /// Messages that arrived in order; used by [`Acks::Coalesced`].
     in_order: InOrder,
 }
 
-/// Messages in order that are to be acknowledged.
+/// The in-order messages to acknowledge.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum InOrder {
     Nothing,
-    /// This one, however often it came.
+    /// A single message, possibly received several times.
     One(SeqNum),
     Several,
 }
@@ -43,8 +43,7 @@ impl AckQueue {
         }
     }
 
-    /// Notes a message to acknowledge. False if there is no room: the peer will ask
-    /// again by sending it again.
+    /// Queues an acknowledgement. Returns false if the queue is full; the peer then retransmits.
     pub(crate) fn push(&mut self, seq: SeqNum, cumulative: SeqNum) -> bool {
         if self.each.len() + self.beyond.len() >= ACKS_PENDING_MAX {
             return false;
@@ -85,7 +84,7 @@ impl AckQueue {
         }
     }
 
-    /// Whether one that was beyond a gap when it arrived is in order by now.
+    /// Whether the cumulative acknowledgement now covers a message that arrived out of order.
     fn covered(&self, cumulative: SeqNum) -> bool {
         self.beyond.first().is_some_and(|&seq| seq <= cumulative)
     }
@@ -103,14 +102,14 @@ impl AckQueue {
         self.beyond.pop_first();
     }
 
-    /// Gives back the memory of busier times, if nothing waits to be sent.
+    /// Releases spare capacity, if nothing is pending.
     pub(crate) fn shrink(&mut self) {
         if self.each.is_empty() {
             self.each = VecDeque::new();
         }
     }
 
-    /// Forgets everything: the connection is over.
+    /// Discards all state when the connection ends.
     pub(crate) fn clear(&mut self) {
         *self = Self::new(self.acks);
     }

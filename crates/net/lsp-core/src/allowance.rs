@@ -7,7 +7,7 @@
 //! Validation is weak in version 1: connection ids count from 1, so a forger can guess one. Version
 //! 2 uses a cookie.
 
-/// The budget towards one address.
+/// The send budget for one address.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowance {
     received: u64,
@@ -17,7 +17,7 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
-    /// No limit: we spoke first.
+    /// No limit, for a connection that we initiated.
     pub(crate) const fn unlimited() -> Self {
         Self {
             received: 0,
@@ -45,7 +45,7 @@ impl Allowance {
         self.sent = self.sent.saturating_add(bytes as u64);
     }
 
-    /// The address proved that it receives.
+    /// Marks the address as validated.
     pub(crate) const fn prove(&mut self) {
         self.proven = true;
     }

@@ -17,28 +17,28 @@ use stdx::Instant;
 
 use crate::send_window::{Sent, Stamp};
 
-/// A datagram for the purposes of the least window.
+/// The nominal datagram size, in which the window limits are expressed.
 const DATAGRAM_BYTES: u64 = 1_500;
-/// What may be in flight before anything is known: RFC 9002 would say 10 datagrams; a
-/// batch of small messages fits.
+/// The initial congestion window. RFC 9002 has 10 datagrams; this one fits a batch of small
+/// messages.
 const INITIAL_BYTES: u64 = 32 * DATAGRAM_BYTES;
-/// The least that may always be in flight.
+/// The minimum congestion window.
 const LEAST_BYTES: u64 = 4 * DATAGRAM_BYTES;
 /// Gains in percent: 2/ln 2 doubles the rate every round trip.
 const STARTUP_GAIN: u64 = 289;
 const DRAIN_GAIN: u64 = 35;
 const CRUISE_WINDOW_GAIN: u64 = 200;
 const CRUISE_GAINS: [u64; 8] = [125, 75, 100, 100, 100, 100, 100, 100];
-/// How long a shortest round trip is believed.
+/// The lifetime of a minimum RTT sample.
 const MIN_RTT_AGE_MAX: Duration = Duration::from_secs(10);
-/// How long the probe for a new one lasts.
+/// The duration of the minimum RTT probe.
 const PROBE_DURATION: Duration = Duration::from_millis(200);
-/// The most losses in a thousand that are taken for the path's own.
+/// The highest loss rate, per mille, that is treated as random loss.
 const LOSS_MAX: u64 = 300;
-/// Round trips over which the highest rate is remembered.
+/// The window of the bandwidth max filter, in round trips.
 const RATE_ROUNDS: usize = 10;
 
-/// What the model is doing.
+/// The BBR state.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Mode {
     Startup,
@@ -47,13 +47,13 @@ enum Mode {
     Probe { until: Instant },
 }
 
-/// The path as the sender sees it.
+/// The sender's model of the path.
 #[derive(Clone, Debug)]
 pub(crate) struct BandwidthModel {
     mode: Mode,
-    /// The highest rate in each of the latest rounds that showed one, bytes a second.
+    /// The highest delivery rate of each recent round that had a sample, in bytes per second.
     rates: [u64; RATE_ROUNDS],
-    /// The place in `rates` of the latest of them, and its round.
+    /// The index of the latest one in `rates`, and its round.
     rate_slot: usize,
     rate_round: u64,
     round: u64,
@@ -65,14 +65,14 @@ pub(crate) struct BandwidthModel {
     delivered: u64,
     delivered_at: Instant,
     first_sent_at: Instant,
-    /// Samples are limited until this many bytes are delivered.
+    /// Samples are application-limited until this many bytes are delivered.
     limited_until: u64,
-    /// The best rate when it last grew by a quarter, and rounds since.
+    /// The highest rate when it last grew by a quarter, and the number of rounds since.
     full_rate: u64,
     full_rounds: u32,
-    /// How much later than the path alone would have it an answer may come.
+    /// The allowance for acknowledgement delay, on top of the path's RTT.
     slack: Duration,
-    /// How many in a thousand are lost on the way, whatever we do.
+    /// The rate of random loss, per mille.
     loss: u64,
 }
 
@@ -98,27 +98,26 @@ impl BandwidthModel {
         }
     }
 
-    /// A model for a peer whose answers are late by up to `slack`, for company.
+    /// A model for a peer that delays acknowledgements by up to `slack` to batch them.
     pub(crate) const fn with_slack(now: Instant, slack: Duration) -> Self {
         let mut model = Self::new(now);
         model.slack = slack;
         model
     }
 
-    /// Takes note of how many in a thousand get lost. What is lost adds nothing to the
-    /// deliveries that the rate is measured by; without counting it in, a path that loses a
-    /// fifth would be used to four fifths, then to four fifths of that.
+    /// Sets the loss rate, per mille. The delivery rate excludes lost data, so without compensation
+    /// a path with 20 % loss would be used at 80 %, then at 80 % of that, and so on.
     // spec: LSP2-10.3
     pub(crate) fn set_loss(&mut self, permille: u64) {
         self.loss = permille.min(LOSS_MAX);
     }
 
-    /// Rounds so far: times that what was in flight came to be answered.
+    /// The number of round trips so far.
     pub(crate) const fn round(&self) -> u64 {
         self.round
     }
 
-    /// Notes a transmission; its stamp. `in_flight` is without it.
+    /// Records a transmission, and returns its stamp. `in_flight` excludes it.
     pub(crate) fn on_sent(&mut self, now: Instant, in_flight: u64) -> Stamp {
         if in_flight == 0 {
             self.delivered_at = now;
@@ -132,20 +131,20 @@ impl BandwidthModel {
         }
     }
 
-    /// Notes that there was nothing to send although the model allowed more: rates
-    /// measured now are the application's, not the path's.
+    /// Marks the flow as application-limited: the model allowed more than there was to send, so
+    /// current samples understate the path's rate.
     pub(crate) fn on_idle(&mut self, in_flight: u64) {
         self.limited_until = (self.delivered + in_flight).max(1);
     }
 
-    /// Notes a delivery.
+    /// Records delivered bytes.
     pub(crate) const fn on_delivered(&mut self, now: Instant, bytes: u64) {
         self.delivered += bytes;
         self.delivered_at = now;
     }
 
-    /// Learns from the message of an answer that was sent last. `rtt` is `None` when it
-    /// was sent more than once.
+    /// Updates the model from the most recently sent message that an acknowledgement covers. `rtt`
+    /// is `None` if that message was retransmitted.
     // spec: LSP-9.5
     pub(crate) fn on_answer(
         &mut self,
@@ -231,7 +230,8 @@ impl BandwidthModel {
         }
     }
 
-    /// The path is full when three rounds in a row didn't bring a quarter more.
+    /// The pipe is full once the rate has grown by less than a quarter for three consecutive
+    /// rounds.
     fn check_full(&mut self) {
         let rate = self.rate();
         if rate >= self.full_rate + self.full_rate / 4 {
@@ -245,15 +245,16 @@ impl BandwidthModel {
         }
     }
 
-    /// The highest rate of the latest rounds, bytes a second; zero before a sample.
+    /// The highest delivery rate of recent rounds, in bytes per second; zero before the first
+    /// sample.
     pub(crate) fn rate(&self) -> u64 {
         self.rates.iter().copied().max().unwrap_or(0)
     }
 
-    /// How fast to send, bytes a second; `None` before anything is known.
+    /// The pacing rate in bytes per second; `None` before there is an estimate.
     ///
-    /// Never slower than the least window each round trip: what may be in flight must be
-    /// possible to send, and without sending no better rate would ever be seen.
+    /// It is at least one minimum window per round trip. Otherwise the window could not be filled,
+    /// and a higher rate would never be measured.
     // spec: LSP-9.5
     pub(crate) fn pacing_rate(&self, round_trip: Duration) -> Option<u64> {
         let rate = self.rate();
@@ -271,7 +272,7 @@ impl BandwidthModel {
         Some((sent.saturating_mul(gain) / 100).max(least))
     }
 
-    /// How many bytes may be in flight.
+    /// The congestion window, in bytes.
     // spec: LSP-9.5
     pub(crate) fn window_bytes(&self) -> u64 {
         match self.mode {
@@ -281,7 +282,7 @@ impl BandwidthModel {
         }
     }
 
-    /// Rate times shortest round trip, times a gain in percent.
+    /// The bandwidth-delay product, times a gain in percent.
     fn product(&self, gain: u64) -> u64 {
         let nanos = (self.min_rtt.unwrap_or_default() + self.slack).as_nanos();
         let bytes = u128::from(self.rate()) * nanos / 1_000_000_000;
@@ -290,7 +291,7 @@ impl BandwidthModel {
     }
 }
 
-/// Bytes a second.
+/// A rate in bytes per second.
 fn per_second(bytes: u64, duration: Duration) -> u64 {
     let rate = u128::from(bytes) * 1_000_000_000 / duration.as_nanos();
     u64::try_from(rate).unwrap_or(u64::MAX)
@@ -359,7 +360,7 @@ mod tests {
         }
     }
 
-    /// One that cruises over a path that is known.
+    /// A model in `Cruise`, with an estimate of the path.
     fn cruising() -> BandwidthModel {
         let since = Instant::EPOCH;
         let mut model = BandwidthModel::new(since);

@@ -1,11 +1,11 @@
-//! The original's checksum, with its quirk.
+//! The original's checksum, including its lost carry.
 //!
-//! It means to be the Internet's 16-bit one's complement sum over connection id,
-//! sequence number, size and payload. But the two halves of each *number* are added in
-//! 16-bit arithmetic, where the carry is lost, before they join the 32-bit sum. A peer
-//! that "repairs" this rejects one message in every 65,536 or so once sequence numbers
-//! pass 65,535. The payload is summed as little-endian words, an odd byte padded with
-//! zero; carries are folded at the end and the result is complemented.
+//! It is meant to be the Internet checksum (a 16-bit one's complement sum) of connection id,
+//! sequence number, size and payload. But the two halves of each *number* are added in 16-bit
+//! arithmetic, which loses the carry, before they enter the 32-bit sum. A peer that "fixes" this
+//! rejects about one message in 65,536 once sequence numbers pass 65,535. The payload is summed as
+//! little-endian words, with an odd byte padded with zero; carries are folded at the end and the
+//! result is complemented.
 
 use crate::message::{ConnId, SeqNum};
 
@@ -16,7 +16,7 @@ pub fn checksum(id: ConnId, seq: SeqNum, payload: &[u8]) -> u16 {
     Variant::Standard.checksum(id, seq, payload)
 }
 
-/// How an implementation finishes the sum. Those written before 2021 differ.
+/// The checksum's final step, which differs in implementations from before 2021.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Variant {
     /// Carries folded in, then complemented.

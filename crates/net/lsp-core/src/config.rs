@@ -1,4 +1,4 @@
-//! The original's five parameters, and ours.
+//! Protocol configuration: the original's five parameters, and Kontiki's additions.
 //!
 //! The default follows the specification exactly: its timing, one Ack per message, and
 //! retransmissions only at epochs. [`Config::adaptive`] enables optimizations that a peer sees only
@@ -33,8 +33,8 @@ pub enum Acks {
     /// One Ack for each Data message, duplicates included, as in the specification.
     #[default]
     Each,
-    /// One `CAck` for all that arrived in order between two calls of `poll_transmit`, and
-    /// an Ack for each one beyond a gap. Never delayed: batches come from load.
+    /// One `CAck` for all messages that arrived in order between two calls of `poll_transmit`, and
+    /// an Ack for each out-of-order one. Never delayed: batches form only under load.
     Coalesced,
 }
 
@@ -55,7 +55,7 @@ pub enum Protocol {
 /// When a server validates a client's address before it allocates state for it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Validation {
-    /// While more than a quarter of `unproven_connections_max` are unproven. Until then a
+    /// While more than a quarter of `unproven_connections_max` are unvalidated. Below that, a
     /// handshake takes one round trip.
     #[default]
     UnderLoad,
@@ -87,13 +87,13 @@ pub struct Config {
     /// The sliding window, in messages from the oldest unacknowledged one. Default 1, at most
     /// 65,536.
     pub window_size: usize,
-    /// The longest pause, in epochs, between two sends of a message. Default 0: it is sent
-    /// in every epoch. Has no effect in [`Recovery::Adaptive`].
+    /// The maximum retransmission backoff, in epochs. Default 0: a message is retransmitted in
+    /// every epoch. Has no effect in [`Recovery::Adaptive`].
     pub max_backoff_interval: u32,
     /// The limit on unacknowledged messages. Default 1. A value above `window_size` has no effect.
     pub max_unacked_messages: usize,
 
-    /// How losses are repaired. Default [`Recovery::Epochs`].
+    /// The loss recovery strategy. Default [`Recovery::Epochs`].
     pub recovery: Recovery,
     /// How messages are acknowledged. Default [`Acks::Each`].
     pub acks: Acks,
@@ -108,10 +108,10 @@ pub struct Config {
     /// The longest payload that may be written. Default 1,000: with it, a datagram fits
     /// Ethernet. At most [`PAYLOAD_BYTES_MAX`].
     pub payload_bytes_max: usize,
-    /// Messages written and not yet acknowledged on a connection; one more is refused.
+    /// The limit on a connection's written, unacknowledged messages. Further writes are refused.
     /// Default 16,384.
     pub send_messages_max: usize,
-    /// Bytes written and not yet acknowledged on a connection. Default 16 MiB.
+    /// The limit on a connection's written, unacknowledged bytes. Default 16 MiB.
     pub send_bytes_max: usize,
     /// The limit on received, unread messages. At the limit the oldest Ack is withheld, which
     /// closes the peer's window (backpressure). Default 4,096.
@@ -152,7 +152,7 @@ pub struct Config {
     pub connections_per_address_max: usize,
     /// Connections whose client address is not yet validated. Default 1,024.
     pub unproven_connections_max: usize,
-    /// Received bytes that all connections of an endpoint hold. Data beyond it is
+    /// The limit on received bytes buffered by all connections of an endpoint. Data beyond it is
     /// dropped unacknowledged. Default 256 MiB.
     pub endpoint_bytes_max: usize,
 }
@@ -266,7 +266,7 @@ impl Config {
         Ok(ValidConfig(Arc::new(self)))
     }
 
-    /// Every number with its bounds.
+    /// Every numeric field with its bounds.
     fn numbers(&self) -> Vec<(&'static str, usize, usize, usize)> {
         let limit = usize::try_from(self.epoch_limit).unwrap_or(usize::MAX);
         let update = usize::try_from(self.key_update_packets).unwrap_or(usize::MAX);
@@ -305,7 +305,7 @@ impl Config {
     }
 }
 
-/// A configuration whose bounds were checked; cheap to clone.
+/// A validated configuration; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ValidConfig(Arc<Config>);
 
@@ -320,7 +320,7 @@ impl core::ops::Deref for ValidConfig {
 /// An invalid field of a [`Config`].
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ConfigError {
-    /// A number out of its bounds.
+    /// A number is out of range.
     #[error("{field} is {value}, must be between {min} and {max}")]
     OutOfBounds {
         /// The field.

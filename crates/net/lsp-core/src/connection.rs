@@ -58,13 +58,13 @@ pub enum Event {
 pub struct Stats {
     /// Data messages sent for the first time.
     pub data_sent: u64,
-    /// Data messages sent again.
+    /// Data messages retransmitted.
     pub data_resent: u64,
     /// Losses detected by adaptive recovery, including probes.
     pub losses: u64,
-    /// Data messages that arrived for the first time and were kept.
+    /// Data messages received for the first time and accepted.
     pub data_received: u64,
-    /// Data messages that had arrived before.
+    /// Duplicate Data messages received.
     pub duplicates: u64,
     /// Data messages dropped because the buffer was full or they were too far out of order.
     pub data_dropped: u64,
@@ -72,20 +72,20 @@ pub struct Stats {
     pub strays: u64,
 }
 
-/// The Live Sequence Protocol between two ends, as one of them sees it.
+/// One side of a Live Sequence Protocol connection.
 ///
 /// It does no IO and reads no clock. It has four kinds of methods:
 ///
 /// * **inputs**, which take the time: [`on_message`](Self::on_message) and
-///   [`on_received_bytes`](Self::on_received_bytes) for what the network brings,
-///   [`on_timeout`](Self::on_timeout) for the clock;
+///   [`on_received_bytes`](Self::on_received_bytes) for network input,
+///   [`on_timeout`](Self::on_timeout) for timers;
 /// * **commands** of the application: [`write`](Self::write), [`read`](Self::read),
 ///   [`close`](Self::close);
 /// * **outputs**, polled after every input and command until they return `None`:
 ///   [`poll_transmit`](Self::poll_transmit) for messages to send,
 ///   [`poll_event`](Self::poll_event) for the application, and then
 ///   [`poll_timeout`](Self::poll_timeout) for when to call `on_timeout`;
-/// * **views**.
+/// * **accessors**.
 ///
 /// An [`Endpoint`](crate::Endpoint) drives it; there is rarely a reason to use it alone.
 ///
@@ -111,10 +111,10 @@ pub struct Stats {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// Time never goes back: each `now` is at least the one before. After a command, call
+/// Time is monotonic: each `now` is at least the previous one. After a command, call
 /// `poll_transmit`; after every call, `poll_timeout` may have changed.
 ///
-/// It never panics on what a peer sends, and what it holds is bounded by its
+/// It never panics on input from a peer, and its memory is bounded by its
 /// [`Config`](crate::Config).
 #[derive(Clone, Debug)]
 pub struct Connection {
@@ -132,20 +132,20 @@ pub struct Connection {
     recovery: Option<Box<Recovery>>,
     allowance: Allowance,
     due: Due,
-    /// When the Connect was sent, if it was sent once.
+    /// When the Connect was sent, unless it was retransmitted.
     connect_sent_at: Option<Instant>,
-    /// Transmissions of Data so far.
+    /// The number of Data transmissions so far.
     transmissions: u64,
     events: VecDeque<Event>,
     /// Whether a write was refused since the last [`Event::Writable`].
     writer_waits: bool,
-    /// Epochs in which Data waited for the first acknowledgement of all, as long as it isn't
-    /// certain that the peer understands ours.
+    /// The number of epochs that Data has waited for its first acknowledgement, while the peer's
+    /// dialect may still be incompatible.
     doubt: Option<u32>,
     stats: Stats,
 }
 
-/// Messages other than Data and Acks that are due. A set of flags: each is sent once.
+/// Pending messages other than Data and Acks. Each flag causes one transmission.
 #[derive(Clone, Copy, Debug, Default)]
 struct Due {
     connect: bool,
@@ -154,10 +154,10 @@ struct Due {
 }
 
 impl Connection {
-    /// The client's end: asks for a connection whose data starts after `isn`.
+    /// Creates the client side of a connection whose data starts after `isn`.
     ///
-    /// Choose `isn` at random and not zero: with zero, the acknowledgement of the Connect
-    /// looks like a heartbeat of an earlier connection from the same port.
+    /// Choose a random, nonzero `isn`: with zero, the acknowledgement of the Connect is
+    /// indistinguishable from a heartbeat of an earlier connection from the same port.
     // spec: LSP-1.3 LSP-3.3
     #[must_use]
     pub fn connect(config: ValidConfig, isn: SeqNum, now: Instant) -> Self {
@@ -166,9 +166,10 @@ impl Connection {
         connection
     }
 
-    /// The client's end towards a server of the years before 2021: without a number of its own.
-    /// If such a server acknowledges no Data for the limit of epochs, it speaks a dialect that
-    /// differs in more, and the connection is lost.
+    /// Creates the client side for a server from before 2021, without an initial sequence number.
+    ///
+    /// If such a server acknowledges no Data within the epoch limit, its dialect is incompatible
+    /// and the connection is lost.
     // spec: LSP-3.6
     #[must_use]
     pub fn connect_unnumbered(config: ValidConfig, now: Instant) -> Self {
@@ -177,11 +178,11 @@ impl Connection {
         connection
     }
 
-    /// The server's end: answers a Connect.
+    /// Creates the server side in response to a Connect.
     ///
     /// # Panics
     ///
-    /// When `id` is zero, which is no connection's id.
+    /// If `id` is zero, which is not a valid connection id.
     // spec: LSP-3.4
     #[must_use]
     pub fn accept(config: ValidConfig, id: ConnId, isn: SeqNum, now: Instant) -> Self {
@@ -230,7 +231,7 @@ impl Connection {
         }
     }
 
-    /// Does what is due by the clock. Calling it early, or twice, does nothing.
+    /// Fires the timers that are due. Calling it early, or twice, does nothing.
     // spec: LSP-6.1
     pub fn on_timeout(&mut self, now: Instant) {
         if self.phase.is_over() {
@@ -273,7 +274,7 @@ impl Connection {
         }
     }
 
-    /// Gives back the memory of busier times: an idle connection should cost little.
+    /// Releases spare capacity, so that an idle connection stays small.
     fn shrink(&mut self) {
         if self.send.is_empty() {
             self.send.shrink();
@@ -285,7 +286,7 @@ impl Connection {
         }
     }
 
-    /// Moves to the phase that the table says; the only place that assigns it.
+    /// Applies the transition table. No other code assigns the phase.
     fn shift(&mut self, trigger: Trigger) {
         let Some(next) = self.phase.next(trigger) else {
             return;
@@ -299,7 +300,7 @@ impl Connection {
         }
     }
 
-    /// Forgets all that the end of a connection makes useless.
+    /// Discards the state that an ended connection no longer needs.
     // spec: LSP-7.4
     fn end(&mut self, event: Event) {
         self.send.clear();
@@ -313,8 +314,8 @@ impl Connection {
         self.events.push_back(event);
     }
 
-    /// When [`on_timeout`](Self::on_timeout) or [`poll_transmit`](Self::poll_transmit)
-    /// has something to do; `None` when the connection is over.
+    /// When to call [`on_timeout`](Self::on_timeout) or [`poll_transmit`](Self::poll_transmit)
+    /// next; `None` once the connection has ended.
     #[must_use]
     pub fn poll_timeout(&self, now: Instant) -> Option<Instant> {
         if self.phase.is_over() {
@@ -405,7 +406,7 @@ impl Connection {
         self.send.unacked()
     }
 
-    /// The oldest unacknowledged number, and how many from it on were sent.
+    /// The oldest unacknowledged sequence number, and the number of messages sent from it on.
     #[must_use]
     pub fn window(&self) -> (SeqNum, usize) {
         self.send.span()

@@ -94,11 +94,11 @@ pub enum Version {
 /// Why a connection ended without a local close.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum EndReason {
-    /// The peer was silent for the limit of epochs.
+    /// The peer timed out: it was silent for `epoch_limit` epochs.
     Silent,
-    /// The peer closed the connection. Version 2 only: in version 1 this is silence.
+    /// The peer closed the connection. Version 2 only: in version 1 a close appears as a timeout.
     PeerClosed,
-    /// The peer doesn't know the connection any more: it has restarted.
+    /// The peer no longer knows the connection: it has restarted.
     Reset,
     /// The authenticated peer violated the protocol: a bug on one of the sides.
     Violation,
@@ -111,21 +111,21 @@ pub enum EndReason {
 struct Entry {
     link: Link,
     dialect: Dialect,
-    /// Where datagrams go, and whose limit it counts for.
+    /// The peer's address, whose per-address limit the connection counts against.
     remote: SocketAddr,
-    /// The connection's place in the queue of timers.
+    /// The connection's key in the timer queue.
     timer: Option<Instant>,
-    /// Whether it is in the queue of those that may have something to send.
+    /// Whether it is in the round-robin send queue.
     queued: bool,
     /// Datagrams that it sent in this turn.
     turn: u32,
     waiting: Waiting,
-    /// What it was last counted with.
+    /// Its current contribution to the endpoint's totals.
     held_bytes: usize,
     unproven: bool,
 }
 
-/// Which events of a connection wait to be polled; another of the same kind adds nothing.
+/// The kinds of a connection's events that are queued. Further ones of the same kind are coalesced.
 #[derive(Clone, Copy, Debug, Default)]
 struct Waiting {
     readable: bool,
@@ -149,15 +149,15 @@ struct Waiting {
 #[derive(Debug)]
 pub struct Endpoint {
     config: ValidConfig,
-    /// Whether Connects make connections.
+    /// Whether it accepts incoming connections.
     accepts: bool,
-    /// What only version 2 needs.
+    /// The state specific to version 2.
     binary: Binary,
     connections: BTreeMap<Handle, Entry>,
     routes: BTreeMap<SocketAddr, Handle>,
     addresses: BTreeMap<IpAddr, usize>,
     timers: BTreeSet<(Instant, Handle)>,
-    /// Connections that may have something to send, in the order of their turns.
+    /// The round-robin queue of connections that may have something to send.
     senders: VecDeque<Handle>,
     events: VecDeque<(Handle, Event)>,
     last_handle: u64,
@@ -291,7 +291,7 @@ impl Endpoint {
         self.routes.insert(from, handle);
     }
 
-    /// Whether another client may connect from an address.
+    /// Whether the connection limits admit another client from an address.
     // spec: LSP-8.4
     fn has_room(&self, from: SocketAddr) -> bool {
         let same = self.addresses.get(&from.ip()).copied().unwrap_or(0);

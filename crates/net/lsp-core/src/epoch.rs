@@ -13,23 +13,23 @@ use core::time::Duration;
 
 use stdx::Instant;
 
-/// Epochs of one connection.
+/// The epoch timer of one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct EpochClock {
     /// When the current epoch ends.
     next: Instant,
-    /// Whole epochs in a row in which nothing was heard.
+    /// Consecutive whole epochs in which nothing was received.
     silent: u32,
-    /// Whether anything was heard in the current epoch.
+    /// Whether anything was received in the current epoch.
     heard: bool,
     /// Whether a Data message was sent for the first time in the current epoch.
     spoke: bool,
 }
 
-/// What an epoch that ended was like.
+/// A summary of the epoch that just ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Tick {
-    /// Whole epochs in a row, this one included, in which nothing was heard.
+    /// Consecutive whole epochs, including this one, in which nothing was received.
     pub(crate) silent: u32,
     /// Whether new data was sent in this one.
     pub(crate) spoke: bool,
@@ -46,13 +46,13 @@ impl EpochClock {
         }
     }
 
-    /// Notes a message from the peer.
+    /// Records a message from the peer.
     pub(crate) const fn hear(&mut self) {
         self.heard = true;
         self.silent = 0;
     }
 
-    /// Notes that new data was sent.
+    /// Records that new data was sent.
     pub(crate) const fn speak(&mut self) {
         self.spoke = true;
     }

@@ -1,7 +1,7 @@
 //! The secrets of version 2: the server's key, the pre-shared key, and the random seed.
 //!
-//! None of them is ever printed: `Debug` shows a public key and hides the rest. None is
-//! derived from a clock or drawn in here: the program that owns the socket passes them in.
+//! None of them is ever printed: `Debug` shows a public key and hides the rest. None is derived
+//! from a clock or generated here: the program that owns the socket passes them in.
 
 use core::fmt;
 
@@ -13,12 +13,12 @@ pub const KEY_BYTES: usize = 32;
 
 /// A server's identity: an X25519 private key.
 ///
-/// Any 32 random bytes are one. Keep it in a file that only the server's user can read;
-/// clients that pin its [`public`](Self::public) half talk to no other server.
+/// Any 32 random bytes are a valid key. Keep it in a file that only the server's user can read.
+/// Clients that pin its [`public`](Self::public) key reject every other server.
 #[derive(Clone, Eq, PartialEq)]
 pub struct SecretKey([u8; KEY_BYTES]);
 
-/// The public half of a [`SecretKey`]: what a client pins.
+/// The public key of a [`SecretKey`], which clients pin.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub struct PublicKey([u8; KEY_BYTES]);
 
@@ -99,10 +99,10 @@ impl Seed {
     }
 }
 
-/// A cryptographically strong generator: the key stream of `ChaCha20` under the seed.
+/// A CSPRNG: the `ChaCha20` key stream, keyed with the seed.
 ///
-/// After each draw the key is replaced by more of the stream, so that what was drawn can't
-/// be found again in a later copy of the memory.
+/// Each draw replaces the key with further output (fast key erasure), so a later memory dump does
+/// not reveal earlier output.
 pub(crate) struct Random {
     key: [u8; KEY_BYTES],
 }
@@ -121,14 +121,14 @@ impl Random {
         stream.apply_keystream(bytes);
     }
 
-    /// Thirty-two bytes.
+    /// Draws a 32-byte key.
     pub(crate) fn key(&mut self) -> [u8; KEY_BYTES] {
         let mut bytes = [0; KEY_BYTES];
         self.fill(&mut bytes);
         bytes
     }
 
-    /// Eight bytes.
+    /// Draws a 64-bit number.
     pub(crate) fn word(&mut self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);

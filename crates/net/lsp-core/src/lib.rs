@@ -21,9 +21,8 @@
 //!     | <--- Ack(1, 0) ------------------------ |
 //! ```
 //!
-//! There is no message that closes a connection: a peer that is done falls silent, and the other
-//! declares it lost a few epochs later. The numbered clauses are in `docs/spec/lsp.md`; code and
-//! tests cite them.
+//! There is no close message: a peer that has closed stops sending, and the other declares it lost
+//! a few epochs later. The numbered clauses are in `docs/spec/lsp.md`; code and tests cite them.
 //!
 //! # Driving it
 //!
@@ -69,20 +68,20 @@
 //!
 //! # Compatible improvements
 //!
-//! With [`Config::adaptive`] losses are found by round trips instead of two-second epochs
-//! (`recovery`), sending is paced by a model of the path (`bandwidth`), and one cumulative
-//! acknowledgement stands for many. In every configuration, a slow reader causes backpressure
-//! (`receive_window`), amplification attacks are limited (`allowance`), and every queue has a
-//! bound. The default timing is the specification's.
+//! With [`Config::adaptive`], loss detection is based on the RTT instead of two-second epochs
+//! (`recovery`), sending is paced by a model of the path (`bandwidth`), and acknowledgements are
+//! coalesced. In every configuration, a slow reader causes backpressure (`receive_window`),
+//! amplification attacks are limited (`allowance`), and every queue is bounded. The default timing
+//! is the specification's.
 //!
 //! # Trade-offs
 //!
-//! * Per-connection windows are sparse maps and deques that allocate when used: an idle
-//!   connection is under 1 KB, a busy one pays for what is in flight.
-//! * One connection per remote address and port: version 1 can't tell two apart, since
-//!   a Connect carries no more than an initial number.
-//! * A Connect with a new initial number from a known address is ignored until the old
-//!   connection is lost. Taking it would let a forged datagram end any connection.
+//! * Per-connection windows are sparse maps and deques that allocate on demand: an idle connection
+//!   takes under 1 KB, and a busy one grows with the data in flight.
+//! * One connection per remote address and port: version 1 cannot distinguish two, since a Connect
+//!   carries only an initial number.
+//! * A Connect with a new initial number from a known address is ignored until the old connection
+//!   is lost. Accepting it would let a forged datagram end any connection.
 //!
 //! # Version 2
 //!
@@ -118,10 +117,11 @@
 //! Rust, no C compiler. Small messages share packets, so that the cipher is not the
 //! bottleneck.
 //!
-//! # It is not
+//! # Limitations
 //!
-//! * in version 1, private or authenticated: the checksum finds accidents, not malice;
-//! * free of head-of-line blocking: a connection is one ordered stream.
+//! * Version 1 is neither encrypted nor authenticated: the checksum detects only accidental
+//!   corruption.
+//! * A connection is one ordered stream, so it is subject to head-of-line blocking.
 
 mod acks;
 mod allowance;

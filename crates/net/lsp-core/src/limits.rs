@@ -1,13 +1,13 @@
 //! The protocol's fixed limits.
 //!
-//! Whatever a peer can make us hold is bounded by a product of these and of the
-//! fields of [`Config`](crate::Config): datagrams by [`DATAGRAM_BYTES_MAX`], messages of
-//! one connection by its queues, connections by the endpoint's limits.
+//! The memory that a peer can make us hold is bounded by a product of these and of the fields of
+//! [`Config`](crate::Config): datagrams by [`DATAGRAM_BYTES_MAX`], a connection's messages by its
+//! queues, and connections by the endpoint's limits.
 
-/// The longest datagram that is read or written: what the original's harness reads.
+/// The longest datagram that is read or written: the read size of the original's test harness.
 ///
-/// A datagram of this length needs IP fragments on Ethernet; the payload of 1,000 bytes
-/// that the original asks for makes one of 1,410 bytes, which doesn't.
+/// A datagram of this length is fragmented on Ethernet. The original's 1,000-byte payload makes a
+/// datagram of 1,410 bytes, which is not.
 pub const DATAGRAM_BYTES_MAX: usize = 2_000;
 
 /// The longest payload of one message.
@@ -19,15 +19,15 @@ pub const ENVELOPE_BYTES_MAX: usize = 112;
 /// The largest window: how many messages one connection may have in flight.
 pub const WINDOW_MESSAGES_MAX: usize = 65_536;
 
-/// Acknowledgements that wait to be sent on one connection.
+/// The limit on a connection's pending acknowledgements.
 ///
-/// One more is dropped: the peer sends its message again, and that is acknowledged.
+/// Further ones are dropped: the peer retransmits, and the retransmission is acknowledged.
 pub const ACKS_PENDING_MAX: usize = 4_096;
 
 /// The largest number that fits every peer's sequence number (Go's `int`).
 pub const WIRE_NUMBER_MAX: u64 = i64::MAX.unsigned_abs();
 
-/// The length of a datagram that every path of version 2 must carry.
+/// The datagram size that every version 2 path must support.
 pub const DATAGRAM_BYTES_BASE: usize = 1_200;
 
 /// The longest datagram that UDP carries over IPv4.

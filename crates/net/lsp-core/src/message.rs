@@ -9,7 +9,7 @@ use core::fmt;
 use bytes::Bytes;
 
 stdx::id! {
-    /// A connection as the server numbers it, from 1. Zero before there is one.
+    /// A connection id, which the server assigns from 1. Zero until it is assigned.
     pub struct ConnId("c");
 }
 
@@ -22,11 +22,11 @@ stdx::id! {
 }
 
 impl SeqNum {
-    /// The number after this one.
+    /// The next sequence number.
     ///
     /// # Panics
     ///
-    /// When the number is `u64::MAX`: the codec admits half of that.
+    /// If the number is `u64::MAX`. The codec accepts only up to half of that.
     #[must_use]
     pub const fn next(self) -> Self {
         Self::new(self.get() + 1)
@@ -89,7 +89,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// "I am here": an Ack of nothing.
+    /// A heartbeat: an Ack with sequence number zero.
     // spec: LSP-6.3
     #[must_use]
     pub const fn heartbeat(id: ConnId) -> Self {
@@ -99,7 +99,7 @@ impl Message {
         }
     }
 
-    /// The connection that the message names; zero in a Connect.
+    /// The message's connection id; zero in a Connect.
     #[must_use]
     pub const fn id(&self) -> ConnId {
         match self {

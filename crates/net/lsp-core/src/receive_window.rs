@@ -19,13 +19,13 @@ use crate::message::SeqNum;
 /// The receiving half of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ReceiveWindow {
-    /// The next message in order.
+    /// The next expected sequence number.
     next: SeqNum,
-    /// Messages past a gap.
+    /// Out-of-order messages.
     ///
     /// Invariant: all are later than `next`.
     early: BTreeMap<SeqNum, Bytes>,
-    /// Messages in order, not read.
+    /// In-order messages that are unread.
     ready: VecDeque<Bytes>,
     /// Bytes in `early` and `ready`.
     bytes: usize,
@@ -37,18 +37,18 @@ pub(crate) struct ReceiveWindow {
     discards: bool,
 }
 
-/// What became of a message that arrived.
+/// The outcome of receiving a Data message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Arrival {
-    /// Kept, and to be acknowledged.
+    /// Accepted, and to be acknowledged.
     Kept,
-    /// Kept, but its Ack must wait.
+    /// Accepted, but its Ack is withheld.
     Withheld,
-    /// Known already, and its Ack must still wait.
+    /// A duplicate whose Ack is still withheld.
     StillWithheld,
-    /// Known already, and to be acknowledged again.
+    /// A duplicate, to be acknowledged again.
     Duplicate,
-    /// Dropped: too early, or no room.
+    /// Dropped: too far out of order, or the buffer is full.
     Beyond,
 }
 
@@ -64,7 +64,7 @@ impl ReceiveWindow {
         }
     }
 
-    /// Takes a Data message.
+    /// Handles a Data message.
     // spec: LSP-3.1 LSP-3.2 LSP-8.2
     pub(crate) fn on_data(&mut self, seq: SeqNum, payload: Bytes, config: &Config) -> Arrival {
         if self.withheld == Some(seq) {
@@ -112,14 +112,14 @@ impl ReceiveWindow {
         }
     }
 
-    /// Hands over the next message in order.
+    /// Removes the next in-order message.
     pub(crate) fn read(&mut self) -> Option<Bytes> {
         let payload = self.ready.pop_front()?;
         self.bytes -= payload.len();
         Some(payload)
     }
 
-    /// The withheld message, if there is room again: now it is to be acknowledged.
+    /// Releases the withheld Ack if there is room again, and returns its sequence number.
     // spec: LSP-8.2
     pub(crate) fn release(&mut self, config: &Config) -> Option<SeqNum> {
         let roomy = self.ready.len() <= config.receive_messages_max / 2
@@ -127,8 +127,8 @@ impl ReceiveWindow {
         if roomy { self.withheld.take() } else { None }
     }
 
-    /// Drops what wasn't read and all that is to come; the withheld message, which is
-    /// now to be acknowledged.
+    /// Discards unread and future messages. Returns the withheld sequence number, which must now be
+    /// acknowledged.
     pub(crate) fn discard(&mut self) -> Option<SeqNum> {
         self.discards = true;
         self.bytes -= self
@@ -139,22 +139,22 @@ impl ReceiveWindow {
         self.withheld.take()
     }
 
-    /// Gives back the memory of busier times, if nothing waits to be read.
+    /// Releases spare capacity, if nothing is unread.
     pub(crate) fn shrink(&mut self) {
         if self.ready.is_empty() {
             self.ready = VecDeque::new();
         }
     }
 
-    /// Forgets what arrived early: it will never be in order.
+    /// Discards the out-of-order messages, whose gap will never be filled.
     pub(crate) fn drop_early(&mut self) {
         let early = core::mem::take(&mut self.early);
         self.bytes -= early.values().map(Bytes::len).sum::<usize>();
         self.withheld = None;
     }
 
-    /// The last message up to which all may be acknowledged; the one before the first
-    /// if none may.
+    /// The highest sequence number that may be acknowledged cumulatively; the one before the first
+    /// message if there is none.
     pub(crate) fn cumulative(&self) -> SeqNum {
         self.withheld.unwrap_or(self.next).previous()
     }
@@ -164,7 +164,7 @@ impl ReceiveWindow {
         !self.ready.is_empty()
     }
 
-    /// Bytes that are held.
+    /// The number of buffered bytes.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -174,7 +174,7 @@ impl ReceiveWindow {
         self.withheld.is_some()
     }
 
-    /// Asserts what always holds.
+    /// Checks the invariants.
     pub(crate) fn check_invariants(&self) {
         if let Some(&first) = self.early.keys().next() {
             assert!(first > self.next, "early messages lie past a gap");

@@ -1,23 +1,22 @@
-//! Loss detection by round trips instead of epochs.
+//! RTT-based loss detection, as an alternative to epochs.
 //!
-//! Acks of version 1 are per message, which is all that selective acknowledgement needs. And a peer
-//! takes any retransmission, at any time, as legal. So everything that QUIC does on the sender's
-//! side (RFC 9002) works with an unmodified original: the peer sees duplicates and a faster flow.
+//! Version 1 acknowledges each message, which amounts to selective acknowledgement, and a peer
+//! accepts any retransmission at any time. So QUIC's sender-side algorithms (RFC 9002) work with an
+//! unmodified original, which sees only duplicates and a faster flow.
 //!
-//! * A message is **lost** when one that was sent three transmissions later is acknowledged, or one
-//!   sent any time later is, and 9/8 of a round trip passed. The threshold grows when a duplicate
-//!   Ack reveals a spurious retransmission.
-//! * When no answer comes at all, a **probe timeout** sends the oldest message again, then waits
-//!   twice as long, up to an epoch. Some peers are single-threaded and take ten milliseconds per
-//!   Ack, so earlier retransmissions would overload them. So the timeout follows round trips of
-//!   Data, not of the Connect, and of those that it cut short, too.
-//! * A **pacer** spreads transmissions over the round trip, at the rate of the
-//!   [bandwidth model](crate::bandwidth).
+//! * A message is **lost** once a message sent three transmissions later is acknowledged, or once
+//!   any later one is and 9/8 of an RTT has passed. The threshold grows when a duplicate Ack
+//!   reveals a spurious retransmission.
+//! * If nothing is acknowledged, a **probe timeout** retransmits the oldest message, with
+//!   exponential backoff up to an epoch. Some peers are single-threaded and take ten milliseconds
+//!   per Ack, so earlier retransmissions would overload them. The timeout is therefore based on the
+//!   RTT of Data, not of the Connect, including round trips during which it fired.
+//! * A **pacer** spreads transmissions over the round trip, at the rate of the [bandwidth
+//!   model](crate::bandwidth).
 //!
-//! Transmissions are numbered in the order of sending. The numbers are ours alone: they
-//! stand in for the packet numbers that LSP lacks. Which transmission of a message an Ack
-//! answers is unknown when there were several; if it came sooner after the last than the
-//! shortest round trip, it can't be the last (RACK's rule, RFC 8985).
+//! Transmissions are numbered locally in sending order, as a substitute for the packet numbers that
+//! LSP lacks. The Ack of a retransmitted message is ambiguous; if it arrives less than the minimum
+//! RTT after the last transmission, it is for an earlier one (RACK, RFC 8985).
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -31,21 +30,21 @@ use crate::reordering::Reordering;
 use crate::rtt::RttEstimator;
 use crate::send_window::{SendWindow, Sent};
 
-/// Round trips in which every answer seems too early, after which the path is taken to be
-/// shorter.
+/// After this many round trips with only Acks faster than the minimum RTT, the path is assumed to
+/// have become shorter.
 const EARLY_ROUND_TRIPS_MAX: u32 = 8;
-/// What the pacer may send at once.
+/// The pacer's burst allowance.
 const BURST: Duration = Duration::from_millis(1);
-/// Doublings of the probe timeout.
+/// The limit on doublings of the probe timeout.
 const PROBE_DOUBLINGS_MAX: u32 = 16;
-/// How long to wait for the first acknowledgement of Data, unless an epoch is shorter: what an
-/// end takes for one isn't known yet (RFC 6298, section 2.1).
+/// The timeout for the first acknowledgement of Data, unless an epoch is shorter. The peer's
+/// processing time is not known yet (RFC 6298, section 2.1).
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
-/// The least that a probe waits beyond the mean round trip: an end that is busy with something
-/// else for a moment didn't lose anything.
+/// The minimum margin of the probe timeout over the smoothed RTT, so that a briefly busy peer is
+/// not mistaken for loss.
 const SLACK_MIN: Duration = Duration::from_millis(10);
-/// So many answers in a row to messages that were sent more than once are no accident: the
-/// timeout is shorter than the round trip.
+/// This many consecutive Acks of retransmitted messages indicate that the timeout is shorter than
+/// the RTT.
 const REPEATED_MAX: u32 = 4;
 
 /// Loss recovery and congestion control of one connection.
@@ -53,44 +52,43 @@ const REPEATED_MAX: u32 = 4;
 pub(crate) struct Recovery {
     rtt: RttEstimator,
     model: BandwidthModel,
-    /// Transmissions that are neither answered nor given up, by their order.
+    /// Transmissions that are neither acknowledged nor declared lost, by transmission number.
     outstanding: BTreeMap<u64, Outstanding>,
     /// Bytes of the outstanding ones.
     in_flight: u64,
-    /// The order of the latest transmission that was answered.
+    /// The highest acknowledged transmission number.
     answered: Option<u64>,
     reordering: Reordering,
-    /// The message sent last of those that the current Ack or `CAck` acknowledges.
+    /// The most recently sent message that the current Ack or `CAck` covers.
     newest: Option<Sent>,
-    /// Of the answers in a row that came sooner than the shortest round trip: when the first
-    /// came, and the longest that one took.
+    /// For consecutive Acks faster than the minimum RTT: the arrival of the first, and the longest
+    /// sample.
     early: Option<(Instant, Duration)>,
     /// Whether a round trip of Data was measured.
     is_measured: bool,
-    /// Of the answers in a row to messages that were sent more than once: how many, and the longest
-    /// that one took from the first time.
+    /// For consecutive Acks of retransmitted messages: their count, and the longest time since the
+    /// first transmission.
     repeated: (u32, Duration),
-    /// The least probe timeout until a message gets through with being sent once.
+    /// A lower bound on the probe timeout, until a message is acknowledged without retransmission.
     timeout_min: Duration,
     /// When the oldest outstanding one counts as lost.
     loss_at: Option<Instant>,
     /// When the last probe was due.
     probed_at: Instant,
     probes: u32,
-    /// Transmissions that ignore the model's window: probes.
+    /// The number of probes that may bypass the congestion window.
     credits: u32,
-    /// When the pacer has paid for what was sent.
+    /// The pacer's virtual clock: when the data sent so far has drained at the pacing rate.
     paced_until: Instant,
-    /// The longest wait for a probe: an epoch, after which the specification would send
-    /// again, too.
+    /// The maximum probe timeout: one epoch, after which the specification retransmits too.
     probe_timeout_max: Duration,
 }
 
-/// A transmission that waits for its answer.
+/// An unacknowledged transmission.
 #[derive(Clone, Copy, Debug)]
 struct Outstanding {
     seq: SeqNum,
-    /// When it was made.
+    /// When it was sent.
     at: Instant,
 }
 
@@ -117,7 +115,7 @@ impl Recovery {
         }
     }
 
-    /// Takes a round trip measured on something else than Data: the Connect.
+    /// Records an RTT sample from the Connect.
     pub(crate) fn on_handshake(&mut self, rtt: Duration) {
         self.rtt.update(rtt);
     }
@@ -132,7 +130,7 @@ impl Recovery {
         fits && self.paced_until <= now.after(BURST)
     }
 
-    /// Notes that a message was sent, after the window noted it.
+    /// Records a transmission. Call it after the send window has recorded it.
     pub(crate) fn on_sent(&mut self, now: Instant, seq: SeqNum, window: &mut SendWindow) {
         let Some(&Sent { order, bytes, .. }) = window.sent(seq) else {
             return;
@@ -149,15 +147,15 @@ impl Recovery {
         }
     }
 
-    /// Notes that there is nothing to send although more is permitted.
+    /// Marks the flow as application-limited.
     pub(crate) fn on_idle(&mut self) {
         if self.in_flight < self.model.window_bytes() {
             self.model.on_idle(self.in_flight);
         }
     }
 
-    /// Takes the acknowledgement of one message. One `CAck` brings several; then comes
-    /// [`on_answer`](Self::on_answer).
+    /// Handles the acknowledgement of one message. A `CAck` causes several calls, followed by one
+    /// of [`on_answer`](Self::on_answer).
     pub(crate) fn on_acked(&mut self, now: Instant, sent: &Sent) {
         if self.outstanding.remove(&sent.order).is_some() {
             self.in_flight -= sent.bytes;
@@ -169,10 +167,11 @@ impl Recovery {
         }
     }
 
-    /// Ends one Ack or `CAck`: learns from the message of it that was sent last.
+    /// Completes an Ack or `CAck`: takes a sample from the most recently sent message that it
+    /// covers.
     ///
-    /// Only that one can have brought the answer about. What a `CAck` says of the others
-    /// may be old news whose own answers were lost, and no measure of a round trip.
+    /// Only that message can have triggered it. The others may have arrived long ago and had their
+    /// Acks lost, so they are not valid RTT samples.
     // spec: LSP-9.1
     pub(crate) fn on_answer(&mut self, now: Instant) {
         let Some(sent) = self.newest.take() else {
@@ -197,9 +196,9 @@ impl Recovery {
         self.model.on_answer(now, &sent, rtt, self.in_flight);
     }
 
-    /// Takes an answer to a message that was sent more than once. To which time is unknown; but
-    /// if no message gets through with once, none ever tells how long the way is. Then the next
-    /// ones have as long as these took from the first time.
+    /// Handles the ambiguous Ack of a retransmitted message. If every message is retransmitted,
+    /// there is never an RTT sample, so the timeout is raised to the longest time since a first
+    /// transmission.
     // spec: LSP-9.1
     fn on_repeated(&mut self, since_first: Duration) {
         let (count, longest) = self.repeated;
@@ -210,12 +209,12 @@ impl Recovery {
         }
     }
 
-    /// Takes an answer that came sooner after the last transmission than the shortest
-    /// round trip. It is to an earlier one, or the path became shorter; and if every
-    /// message must be sent twice, no sample would ever tell. So when no other answer comes
-    /// for some round trips, the one that took longest is believed. A few in a row are
-    /// nothing: where Acks get lost, each `CAck` that fills in for them finds messages that
-    /// were just sent again.
+    /// Handles an Ack that arrived less than the minimum RTT after the last transmission.
+    ///
+    /// Either it is for an earlier transmission, or the path has become shorter, which no sample
+    /// would show if every message is retransmitted. So after several round trips with only such
+    /// Acks, the longest of them restarts the estimator. A short run proves nothing: when Acks are
+    /// lost, each `CAck` that replaces them covers messages that were just retransmitted.
     fn is_shorter(&mut self, now: Instant, elapsed: Duration) -> bool {
         let (since, longest) = self.early.unwrap_or((now, elapsed));
         let longest = longest.max(elapsed);
@@ -227,14 +226,14 @@ impl Recovery {
         true
     }
 
-    /// Takes an Ack that told nothing new, of a message that was sent: it was sent again
-    /// needlessly, so reordering looked like loss.
+    /// Handles a duplicate Ack of a sent message. It reveals a spurious retransmission: reordering
+    /// was mistaken for loss.
     // spec: LSP-9.2
     pub(crate) fn on_needless(&mut self) {
         self.reordering.on_needless();
     }
 
-    /// Makes every message due again whose loss is certain enough; how many.
+    /// Queues the messages past a loss threshold for retransmission, and returns their number.
     // spec: LSP-9.2
     pub(crate) fn detect_losses(&mut self, now: Instant, window: &mut SendWindow) -> u64 {
         let mut losses = 0;
@@ -266,7 +265,7 @@ impl Recovery {
         losses
     }
 
-    /// Does what is due; how many messages became due again.
+    /// Fires the timers that are due, and returns the number of messages queued for retransmission.
     // spec: LSP-9.3
     pub(crate) fn on_timeout(&mut self, now: Instant, window: &mut SendWindow) -> u64 {
         let mut losses = 0;
@@ -292,10 +291,11 @@ impl Recovery {
         losses + 1
     }
 
-    /// What a probe repeats: first the transmission that waits longest; if that brought
-    /// no answer, the first of the window. The peer's reader waits for that one, a peer
-    /// that drops what is early takes no other, and its Ack, being to the latest
-    /// transmission, tells of all before it.
+    /// The message that a probe retransmits: first the oldest outstanding transmission and, if that
+    /// gets no Ack, the first message of the window.
+    ///
+    /// The peer's reader is waiting for that one, and a peer that drops out-of-order messages
+    /// accepts no other. Its Ack is for the latest transmission, so it also reveals earlier losses.
     fn probe_target(&self, window: &SendWindow) -> SeqNum {
         let (first, _) = window.span();
         match self.outstanding.first_key_value() {
@@ -304,11 +304,11 @@ impl Recovery {
         }
     }
 
-    /// When a probe is due, if nothing is heard until then.
+    /// The probe deadline.
     ///
-    /// The first counts from the transmission that waits longest, not from the latest as
-    /// in RFC 9002: peers of LSP delay no Ack, and where messages are rare, waiting for the
-    /// answer to the next one would cost the time between two.
+    /// The first probe is timed from the oldest outstanding transmission, not from the latest as in
+    /// RFC 9002. LSP peers do not delay Acks, and at a low message rate, waiting for the next
+    /// message's Ack would add the interval between messages.
     fn probe_at(&self) -> Option<Instant> {
         let (_, oldest) = self.outstanding.first_key_value()?;
         if self.loss_at.is_some() {
@@ -332,12 +332,12 @@ impl Recovery {
         Some(from.after(doubled.min(self.probe_timeout_max)))
     }
 
-    /// When [`on_timeout`](Self::on_timeout) has something to do.
+    /// When to call [`on_timeout`](Self::on_timeout).
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.loss_at.or_else(|| self.probe_at())
     }
 
-    /// When the pacer lets the next message go, if the pacer is what holds it.
+    /// When the pacer releases the next message, if the pacer is what blocks it.
     pub(crate) fn paced_until(&self, now: Instant, bytes: u64) -> Option<Instant> {
         let fits = self.in_flight == 0 || self.in_flight + bytes <= self.model.window_bytes();
         let held = self.credits == 0 && self.paced_until > now.after(BURST);
@@ -346,7 +346,7 @@ impl Recovery {
         (fits && held).then_some(Instant::from_nanos(nanos))
     }
 
-    /// What is known of the path.
+    /// The current path estimates.
     pub(crate) fn path(&self) -> Path {
         Path {
             rtt: self.rtt.smoothed(),
@@ -357,7 +357,7 @@ impl Recovery {
         }
     }
 
-    /// Asserts what always holds.
+    /// Checks the invariants.
     pub(crate) fn check_invariants(&self, window: &SendWindow) {
         let bytes: u64 = self
             .outstanding
@@ -448,8 +448,8 @@ mod tests {
         }
     }
 
-    /// On a steady path a message is lost, and the next but one due for a probe, at the same
-    /// moment: nine eighths of a round trip after both were sent.
+    /// On a steady path, one message's loss timer and the probe timeout of the next but one expire
+    /// together: 9/8 of an RTT after both were sent.
     // spec: LSP-9.2 LSP-9.3
     #[test]
     fn a_probe_that_is_due_with_a_loss_goes_with_it() {
@@ -467,7 +467,7 @@ mod tests {
         assert_eq!(sender.recovery.poll_timeout(), None, "nothing is out");
     }
 
-    /// A socket without room may keep the message of a probe back for long.
+    /// A full socket buffer may delay a probe for a long time.
     // spec: LSP-9.3
     #[test]
     fn what_leaves_long_after_its_probe_has_its_own_time() {
@@ -485,7 +485,7 @@ mod tests {
         assert_eq!(sender.recovery.poll_timeout(), Some(due));
     }
 
-    /// One that has learnt a rate: a datagram a millisecond, answered after 40.
+    /// A sender with a rate estimate: one datagram per millisecond, with an RTT of 40 ms.
     fn learnt(now: &mut Instant) -> Sender {
         let mut sender = Sender::new(*now);
         for seq in 1..=200 {
@@ -521,7 +521,7 @@ mod tests {
         assert_eq!(recovery.paced_until(now, window), None);
     }
 
-    /// A rate that is measured while the application has nothing to send isn't the path's.
+    /// An application-limited sample does not measure the path's rate.
     // spec: LSP-9.5
     #[test]
     fn who_fills_the_window_is_not_idle() {

@@ -8,13 +8,13 @@
 
 use core::time::Duration;
 
-/// Later transmissions that must be acknowledged before one counts as lost, at first.
+/// The initial packet threshold: later transmissions acknowledged before one counts as lost.
 const PACKETS_MIN: u64 = 3;
-/// The most that overtaking raises it to, by doubling: then time alone decides.
+/// The maximum that reordering doubles it to. Then only the time threshold applies.
 const PACKETS_MAX: u64 = 3 << 14;
-/// The most sixteenths of a round trip that overtaking adds to the wait: one round trip.
+/// The limit on the extra reordering delay, in sixteenths of an RTT: one RTT.
 const SIXTEENTHS_MAX: u32 = 16;
-/// Losses without a needless one among them after which both shrink by a step.
+/// After this many losses without a spurious retransmission, both thresholds shrink by a step.
 const QUIET_LOSSES: u64 = 64;
 
 /// The thresholds of one connection.
@@ -34,7 +34,7 @@ impl Reordering {
         }
     }
 
-    /// A message was sent again needlessly.
+    /// Raises the thresholds after a spurious retransmission.
     // spec: LSP-9.2
     pub(crate) fn on_needless(&mut self) {
         self.quiet_losses = 0;
@@ -42,7 +42,7 @@ impl Reordering {
         self.sixteenths = (self.sixteenths + 1).min(SIXTEENTHS_MAX);
     }
 
-    /// So many messages were taken for lost.
+    /// Records messages that were declared lost.
     pub(crate) fn on_losses(&mut self, losses: u64) {
         self.quiet_losses += losses;
         if self.quiet_losses >= QUIET_LOSSES {
@@ -52,12 +52,12 @@ impl Reordering {
         }
     }
 
-    /// Later transmissions that must be acknowledged before one counts as lost.
+    /// The packet threshold: later transmissions acknowledged before one counts as lost.
     pub(crate) const fn packets(&self) -> u64 {
         self.packets
     }
 
-    /// How much longer than usual to wait for an answer.
+    /// The extra time to wait for an acknowledgement, to allow for reordering.
     pub(crate) fn extra_delay(&self, round_trip: Duration) -> Duration {
         round_trip * self.sixteenths / 16
     }

@@ -1,12 +1,12 @@
 //! Round-trip time estimation.
 //!
-//! The estimator of RFC 9002, section 5 (itself RFC 6298's): a smoothed mean, a mean
-//! deviation, and the minimum. Samples come from messages that were sent exactly once
-//! (Karn's rule): the answer to one that was sent twice doesn't say to which.
+//! The estimator of RFC 9002, section 5 (based on RFC 6298): a smoothed mean, a mean deviation, and
+//! the minimum. Samples come only from messages that were sent once (Karn's rule), because the Ack
+//! of a retransmitted message is ambiguous.
 
 use core::time::Duration;
 
-/// The least that a timer waits beyond the mean.
+/// The timer granularity: the minimum margin over the smoothed RTT.
 const GRANULARITY: Duration = Duration::from_millis(1);
 
 /// Round-trip time of one connection.
@@ -28,7 +28,7 @@ impl RttEstimator {
         }
     }
 
-    /// Takes a sample.
+    /// Adds a sample.
     pub(crate) fn update(&mut self, sample: Duration) {
         self.latest = sample;
         let Some(min) = self.min else {
@@ -43,7 +43,7 @@ impl RttEstimator {
         self.smoothed = (self.smoothed * 7 + sample) / 8;
     }
 
-    /// Forgets all samples but this one: the path changed.
+    /// Restarts from this sample after a path change.
     pub(crate) fn restart(&mut self, sample: Duration) {
         *self = Self::new(sample);
         self.update(sample);
@@ -54,21 +54,19 @@ impl RttEstimator {
         self.smoothed
     }
 
-    /// The least ever measured.
+    /// The minimum RTT.
     pub(crate) const fn min(&self) -> Option<Duration> {
         self.min
     }
 
-    /// How long to wait for an answer before a probe (RFC 9002, section 6.2.1), and not
-    /// less than an eighth of a round trip beyond it.
+    /// The probe timeout (RFC 9002, section 6.2.1), at least 9/8 of the smoothed RTT.
     // spec: LSP-9.3
     pub(crate) fn probe_timeout(&self) -> Duration {
         let slack = (self.deviation * 4).max(self.smoothed / 8);
         self.smoothed + slack.max(GRANULARITY)
     }
 
-    /// How much later a later message may be answered before an earlier one counts as
-    /// lost: 9/8 of a round trip (RFC 9002, section 6.1.2).
+    /// The time threshold for loss detection: 9/8 of an RTT (RFC 9002, section 6.1.2).
     // spec: LSP-9.2
     pub(crate) fn loss_delay(&self) -> Duration {
         let round = self.smoothed.max(self.latest);

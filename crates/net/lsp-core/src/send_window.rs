@@ -24,7 +24,7 @@ use crate::message::SeqNum;
 struct Slot {
     payload: Bytes,
     acked: bool,
-    /// Epochs to let pass before it is sent again.
+    /// The epochs remaining until its retransmission.
     wait: u32,
     /// The current back-off in epochs: 0, 1, 2, 4, ..., the limit.
     backoff: u32,
@@ -38,9 +38,9 @@ pub(crate) struct Sent {
     pub(crate) first_at: Instant,
     /// When it was last sent.
     pub(crate) at: Instant,
-    /// The place of that transmission among all of the connection.
+    /// That transmission's number within the connection.
     pub(crate) order: u64,
-    /// How often it was sent.
+    /// The number of transmissions.
     pub(crate) transmissions: u32,
     /// Its datagram's length.
     pub(crate) bytes: u64,
@@ -48,16 +48,16 @@ pub(crate) struct Sent {
     pub(crate) stamp: Stamp,
 }
 
-/// What was known of the flow when a message was sent (delivery rate estimation).
+/// The state of the flow when a message was sent, for delivery rate estimation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Stamp {
     /// Bytes delivered until then.
     pub(crate) delivered: u64,
-    /// When the last of them were.
+    /// The time of the latest delivery.
     pub(crate) delivered_at: Instant,
-    /// When the newest delivered one of them had been sent.
+    /// The send time of the most recently delivered message.
     pub(crate) first_sent_at: Instant,
-    /// Whether the application or the window, not the network, set the pace.
+    /// Whether the application or the window, not the network, limited the rate.
     pub(crate) limited: bool,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct SendWindow {
     unacked: usize,
     /// Bytes in unacknowledged slots and in the queue.
     bytes: usize,
-    /// Messages that are due to be sent again, oldest first.
+    /// Messages due for retransmission, oldest first.
     ///
     /// Invariant: each is an unacknowledged slot.
     resend: BTreeSet<SeqNum>,
@@ -107,8 +107,8 @@ impl SendWindow {
         self.queue.push_back(payload);
     }
 
-    /// What may be sent next: a message that is due again, else a new one that both
-    /// bounds admit.
+    /// The next message to send: a due retransmission, or else a new message that both bounds
+    /// admit.
     // spec: LSP-4.1 LSP-4.2
     pub(crate) fn candidate(&self, window: usize, max_unacked: usize) -> Option<Candidate> {
         if let Some(&seq) = self.resend.first() {
@@ -129,7 +129,7 @@ impl SendWindow {
         })
     }
 
-    /// Notes that a candidate was sent.
+    /// Records that a candidate was sent.
     pub(crate) fn on_sent(&mut self, candidate: &Candidate, now: Instant, order: u64, bytes: u64) {
         if candidate.first_time {
             let payload = self.queue.pop_front().expect("the candidate was its front");
@@ -166,8 +166,7 @@ impl SendWindow {
         }
     }
 
-    /// Takes the acknowledgement of one message; what was known of its last
-    /// transmission if that is news.
+    /// Handles the Ack of one message. Returns its last transmission, if it is newly acknowledged.
     // spec: LSP-5.1
     pub(crate) fn on_ack(&mut self, seq: SeqNum) -> Option<Sent> {
         let index = self.index(seq)?;
@@ -176,7 +175,7 @@ impl SendWindow {
         Some(sent)
     }
 
-    /// Takes the acknowledgement of every message up to one.
+    /// Handles a cumulative acknowledgement.
     // spec: LSP-5.2
     pub(crate) fn on_cack(&mut self, seq: SeqNum, mut each: impl FnMut(Sent)) {
         let Some(offset) = seq.offset_from(self.first) else {
@@ -213,7 +212,8 @@ impl SendWindow {
         }
     }
 
-    /// Ends an epoch: messages whose back-off ran out are due again. Says whether any is.
+    /// Ends an epoch: queues the messages whose backoff has expired for retransmission. Returns
+    /// whether any is due.
     // spec: LSP-6.2
     pub(crate) fn on_epoch(&mut self, max_backoff: u32) -> bool {
         for (index, slot) in self.slots.iter_mut().enumerate() {
@@ -231,7 +231,7 @@ impl SendWindow {
         !self.resend.is_empty()
     }
 
-    /// Makes a message due again, if it isn't acknowledged.
+    /// Queues a message for retransmission, unless it is acknowledged.
     pub(crate) fn resend(&mut self, seq: SeqNum) {
         if let Some(index) = self.index(seq)
             && !self.slots[index].acked
@@ -260,7 +260,7 @@ impl SendWindow {
         self.unacked
     }
 
-    /// The oldest unacknowledged message and how many numbers from it were sent.
+    /// The oldest unacknowledged sequence number, and the number of messages sent from it on.
     pub(crate) fn span(&self) -> (SeqNum, usize) {
         (self.first, self.slots.len())
     }
@@ -270,14 +270,14 @@ impl SendWindow {
         self.bytes
     }
 
-    /// Gives back the memory of busier times. Only when there is nothing to send.
+    /// Releases spare capacity, if there is nothing to send.
     pub(crate) fn shrink(&mut self) {
         assert!(self.is_empty(), "only an idle window shrinks");
         self.slots = VecDeque::new();
         self.queue = VecDeque::new();
     }
 
-    /// Forgets everything: the connection is over.
+    /// Discards all state when the connection ends.
     pub(crate) fn clear(&mut self) {
         *self = Self::new(self.first);
     }
@@ -287,7 +287,7 @@ impl SendWindow {
         (index < self.slots.len()).then_some(index)
     }
 
-    /// Asserts what always holds.
+    /// Checks the invariants.
     pub(crate) fn check_invariants(&self) {
         if let Some(slot) = self.slots.front() {
             assert!(
@@ -315,7 +315,7 @@ mod tests {
         SeqNum::new(number)
     }
 
-    /// Sends all that the bounds admit; the numbers that were sent.
+    /// Sends every message that the bounds admit, and returns their sequence numbers.
     fn send_all(window: &mut SendWindow, size: usize, max_unacked: usize) -> Vec<u64> {
         let mut sent = Vec::new();
         while let Some(candidate) = window.candidate(size, max_unacked) {

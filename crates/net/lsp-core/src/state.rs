@@ -1,9 +1,8 @@
 //! A connection's state transitions, as a table.
 //!
-//! A connection is in one of five phases, and four things can happen to its phase.
-//! [`Phase::next`] is the whole table, written out, and the only place that decides; a
-//! test prints every phase against every trigger, and the table in `docs/spec/lsp.md` is
-//! that print.
+//! A connection has five phases and four triggers. [`Phase::next`] is the whole transition table,
+//! and no other code decides a transition. A test prints every phase against every trigger, and the
+//! table in `docs/spec/lsp.md` is its output.
 //!
 //! ```text
 //!              Acknowledged           CloseRequested            Drained
@@ -14,8 +13,8 @@
 //!      `---- SilenceLimit ------+------ SilenceLimit -------'---> Lost
 //! ```
 //!
-//! There is no message for "closed" in version 1: a peer that closed just falls silent,
-//! and the other side takes it for lost. `Closed` is therefore our own doing only.
+//! Version 1 has no close message: a peer that has closed stops sending, and the other side
+//! declares it lost. `Closed` therefore results only from a local close.
 
 use core::fmt;
 
@@ -30,7 +29,7 @@ pub enum Phase {
     Draining,
     /// Closed, and everything that was written was acknowledged.
     Closed,
-    /// The peer was silent for the limit of epochs.
+    /// The peer timed out: it was silent for `epoch_limit` epochs.
     Lost,
 }
 
@@ -41,9 +40,9 @@ pub enum Trigger {
     Acknowledged,
     /// The application closes the connection.
     CloseRequested,
-    /// Nothing that was written is left unacknowledged.
+    /// All written messages are acknowledged.
     Drained,
-    /// As many epochs as the limit passed without a message from the peer.
+    /// The peer was silent for `epoch_limit` epochs.
     SilenceLimit,
 }
 
@@ -93,7 +92,7 @@ impl Trigger {
     ];
 }
 
-/// The table as Markdown: one row a phase, one column a trigger.
+/// The table as Markdown: one row per phase, one column per trigger.
 #[derive(Clone, Copy, Debug)]
 pub struct TransitionTable;
 

@@ -1,14 +1,14 @@
 //! The Live Sequence Protocol, version 2: encrypted, with congestion control and migration.
 //!
-//! A client offers it in the payload of an ordinary Connect, which servers of version 1 ignore; a
-//! server that knows it answers in binary. From then on the connection has nothing of version 1 but
-//! its meaning: messages in order, exactly once, and a heartbeat every epoch. The numbered clauses
-//! are in `docs/spec/lsp2.md`.
+//! A client offers it in the payload of an ordinary Connect, which version 1 servers ignore; a
+//! server that supports it replies in binary. From then on the connection shares only its semantics
+//! with version 1: messages in order, exactly once, and a heartbeat every epoch. The numbered
+//! clauses are in `docs/spec/lsp2.md`.
 //!
-//! * [`packet`], [`frame`], [`varint`]: bytes; [`noise`], [`crypto`], [`cookie`]: secrets;
+//! * [`packet`], [`frame`], [`varint`]: encoding; [`noise`], [`crypto`], [`cookie`]: cryptography;
 //! * [`send_stream`], [`receive_stream`]: messages as a stream of bytes;
-//! * [`acks`], [`recovery`], [`mtu`]: the path;
-//! * [`state`], [`connection`]: one connection. The [`Endpoint`](crate::Endpoint) routes.
+//! * [`acks`], [`recovery`], [`mtu`]: acknowledgements, loss recovery and path MTU discovery;
+//! * [`state`], [`connection`]: one connection. The [`Endpoint`](crate::Endpoint) routes packets.
 
 mod acks;
 pub(crate) mod connection;

@@ -1,18 +1,18 @@
-//! Version 1 on the wire: one JSON object a datagram, byte for byte what Go writes.
+//! The version 1 wire format: one JSON object per datagram, byte for byte as Go encodes it.
 //!
 //! ```text
 //! {"Type":1,"ConnID":1,"SeqNum":1,"Size":5,"Checksum":11701,"Payload":"aGVsbG8="}
 //! ```
 //!
-//! Six fields in this order, no spaces, the payload in base64 (standard alphabet, padded), `null`
-//! where there is none. Writing is one pass over a buffer, since the form is fixed. Reading goes
-//! through `serde_json`, because a peer may be any program that writes JSON: order, spaces and
-//! unknown fields are its own business; missing fields are zero, as in Go. Implementations from the
-//! course's earlier years have no `Checksum`, or neither that nor `Size`: what they send is taken
-//! as it is.
+//! Six fields in this order, no spaces, and the payload in base64 (standard alphabet, padded) or
+//! `null`. Encoding is one pass over a buffer, since the layout is fixed. Decoding uses
+//! `serde_json`, because a peer may be any program that writes JSON: any field order, whitespace
+//! and unknown fields are accepted, and missing fields are zero, as in Go. Implementations from the
+//! course's earlier years have no `Checksum`, or neither that nor `Size`; the missing fields are
+//! not verified.
 //!
-//! Nothing here panics on untrusted input; [`decode`] says what is wrong and the caller counts and
-//! drops it.
+//! Nothing here panics on untrusted input: [`decode`] returns an error, and the caller counts and
+//! drops the datagram.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,7 +25,7 @@ use crate::checksum::{Variant, checksum};
 use crate::limits::{DATAGRAM_BYTES_MAX, WIRE_NUMBER_MAX};
 use crate::message::{ConnId, Message, SeqNum};
 
-/// The `Type` of each kind of message. Zero is a kind here: the original's choice.
+/// The `Type` of each kind of message. The original uses zero as a valid type.
 const CONNECT: u8 = 0;
 const DATA: u8 = 1;
 const ACK: u8 = 2;
@@ -197,7 +197,7 @@ fn decode_data(id: ConnId, seq: SeqNum, raw: Raw) -> Result<Message, DecodeError
     Ok(Message::Data { id, seq, payload })
 }
 
-/// The six fields as JSON has them.
+/// The six JSON fields, before validation.
 #[derive(Deserialize)]
 struct Raw {
     #[serde(rename = "Type", default)]
@@ -214,7 +214,7 @@ struct Raw {
     payload: Bytes,
 }
 
-/// Reads base64 without an intermediate string; `null` is nothing.
+/// Decodes base64 without an intermediate string; `null` is an empty payload.
 fn payload<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     struct Base64;
 

@@ -1,4 +1,4 @@
-//! Endpoints, datagrams and events in words, for a replay.
+//! Text descriptions of endpoints, datagrams and events, for a replay.
 
 use lsp_core::{Endpoint, Event, Message, Phase, wire};
 use sim::Liveness;

@@ -1,10 +1,10 @@
-//! A network in virtual time: one server, any number of clients, and everything that the
-//! original's harness could do to their datagrams.
+//! A simulated network in virtual time: one server, any number of clients, and all the faults of
+//! the original's test harness.
 //!
-//! Nothing waits: time jumps to the next arrival, timer or wish of the test. Faults apply
-//! when a datagram is *written*, per side, as in the original: dropping, delaying by 500 ms,
-//! cutting, lengthening or changing payloads, and a middlebox that sees messages. On top
-//! of that, the soak has latencies that reorder, duplication and silence.
+//! Time jumps to the next arrival, timer or scheduled wake-up. As in the original, faults apply per
+//! side when a datagram is *written*: drops, delays of 500 ms, truncated, extended or corrupted
+//! payloads, and a middlebox that inspects messages. The soak test adds reordering latencies,
+//! duplication and outages.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,18 +23,18 @@ use crate::wires::{self, Direction, Link, Wires, World};
 /// The server's index among the nodes.
 pub const SERVER: usize = 0;
 
-/// What happens to datagrams in flight.
+/// The faults injected into datagrams.
 #[derive(Clone, Debug)]
 pub struct Faults {
     /// The percentage of the server's datagrams that is dropped.
     pub server_drop: u64,
     /// The same for the clients.
     pub client_drop: u64,
-    /// Percent that is delayed by 500 ms.
+    /// The percentage that is delayed by 500 ms.
     pub delay: u64,
-    /// Percent that arrives twice.
+    /// The percentage that is duplicated.
     pub duplicate: u64,
-    /// Percent of Data whose payload is changed.
+    /// The percentage of Data messages whose payload is corrupted.
     pub corrupt: u64,
     /// Payloads are truncated.
     pub shorten: bool,
@@ -47,7 +47,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// A loopback interface.
+    /// No faults, as on a loopback interface.
     #[must_use]
     pub fn none() -> Self {
         Self {
@@ -82,16 +82,16 @@ pub struct Node {
     pub address: SocketAddr,
     /// Whether it is running. A stopped node neither sends nor receives.
     pub up: bool,
-    /// Connections that have something to tell the reader.
+    /// Connections with a message or an error to read.
     reader: VecDeque<Handle>,
     ids: BTreeMap<Handle, ConnId>,
     /// Its events so far.
     pub events: Vec<(Instant, Handle, Event)>,
-    /// When a datagram that could be read last arrived.
+    /// When the last decodable datagram arrived.
     pub heard_at: Instant,
 }
 
-/// What a blocking read would have returned.
+/// The result of a blocking read.
 pub type Read = (ConnId, Result<Bytes, ReadError>);
 
 struct Packet {
@@ -142,7 +142,7 @@ impl Net {
     /// A client's only connection.
     pub const HANDLE: Handle = Handle::new(1);
 
-    /// A server that runs, and no clients.
+    /// A running server without clients.
     #[must_use]
     pub fn new(config: Config, seed: u64) -> Self {
         let mut net = Self {
@@ -180,7 +180,7 @@ impl Net {
         node
     }
 
-    /// Adds a client that asks for a connection.
+    /// Adds a client and starts connecting it.
     pub fn dial(&mut self, isn: u64) -> (usize, Handle) {
         let config = self.config.clone();
         self.dial_with(config, isn)
@@ -273,7 +273,7 @@ impl Net {
         self.flush(node);
     }
 
-    /// What a blocking Read would return now, if it returned.
+    /// The result of a blocking read, or `None` if it would block.
     pub fn read(&mut self, node: usize) -> Option<Read> {
         loop {
             let here = &mut self.nodes[node];
@@ -463,12 +463,12 @@ impl Net {
         percent > 0 && self.prng.chance(percent, 100)
     }
 
-    /// Drops everything that the server writes, or nothing.
+    /// Sets whether all of the server's datagrams are dropped.
     pub fn mute_server(&mut self, muted: bool) {
         self.faults.server_drop = if muted { 100 } else { 0 };
     }
 
-    /// Drops everything that clients write, or nothing.
+    /// Sets whether all of the clients' datagrams are dropped.
     pub fn mute_clients(&mut self, muted: bool) {
         self.faults.client_drop = if muted { 100 } else { 0 };
     }
@@ -513,8 +513,8 @@ impl World for Net {
     }
 }
 
-/// The original's five parameters: limit, epoch in milliseconds, window, most back-off,
-/// most unacknowledged.
+/// The original's five parameters: epoch limit, epoch in milliseconds, window size, maximum backoff
+/// and maximum unacknowledged messages.
 #[must_use]
 pub fn params(
     epoch_limit: u32,

@@ -1,14 +1,14 @@
-//! Everything at once, over seeds: configurations drawn for each side, loss, delay that
-//! reorders, duplication, damage, slow readers, and half of the time a silence.
+//! A seeded soak test that combines random configurations for each side with loss, reordering,
+//! duplication, corruption, slow readers and, in half of the runs, an outage.
 //!
-//! A run has a bad phase and a good one. Four checkers watch:
+//! A run has a phase with faults and a phase without. It checks four properties:
 //!
-//! * **in order, exactly once**: each side reads what the other wrote, from the first on;
-//! * **window bound**: an observer on the wire, which knows only the messages, keeps its
-//!   own count of what is sent and acknowledged;
-//! * **lost in time**: a connection is lost after at least the limit of epochs without a
-//!   message from its peer, and at most one epoch later;
-//! * **nothing left**: after all sides have closed, no connection, no timer, and no datagram.
+//! * **in order, exactly once**: each side reads a prefix of what the other wrote;
+//! * **window bound**: an observer on the wire, which sees only the messages, independently tracks
+//!   what is sent and acknowledged;
+//! * **timely failure detection**: a connection is lost after at least `epoch_limit` epochs without
+//!   a message from its peer, and at most one epoch later;
+//! * **no leaks**: after all sides have closed, no connection, timer or datagram remains.
 
 use core::cell::RefCell;
 use core::time::Duration;
@@ -68,11 +68,11 @@ impl Flow {
     }
 }
 
-/// What the observer on the wire knows.
+/// The state of the observer on the wire.
 struct Wire {
     configs: Vec<Config>,
     flows: BTreeMap<(usize, ConnId), Flow>,
-    /// When a node heard of a connection from another node; id zero for Connects.
+    /// When a node received a connection's messages from another node; id zero for Connects.
     heard: BTreeMap<(usize, usize, ConnId), Vec<Instant>>,
 }
 
@@ -120,7 +120,7 @@ pub struct Soak {
     lost: BTreeSet<usize>,
     accepted: BTreeMap<Handle, (Instant, usize)>,
     checked_events: Vec<usize>,
-    /// Readers that sleep until then.
+    /// The time until which each reader is paused.
     naps: Vec<Instant>,
     /// For a replay: when each unread message was written, by sender, receiver and number.
     written_at: BTreeMap<(usize, usize, u64), Instant>,
@@ -255,7 +255,7 @@ impl Soak {
             .expect("a known client")
     }
 
-    /// Looks at what happened since the last call.
+    /// Checks the events since the last call.
     fn check_events(&mut self) {
         for node in 0..self.net.nodes.len() {
             let from = self.checked_events[node];
@@ -279,7 +279,7 @@ impl Soak {
         }
     }
 
-    /// Lost within the limit of epochs, and never sooner.
+    /// Checks that a connection is declared lost at the epoch limit, and never sooner.
     // spec: LSP-6.4
     fn check_loss(&mut self, node: usize, at: Instant, handle: Handle) {
         let (since, peer) = match node {
@@ -321,7 +321,7 @@ impl Soak {
         );
     }
 
-    /// Reads what there is, in order and once.
+    /// Reads the available messages, and checks that they arrive in order and exactly once.
     // spec: LSP-3.1
     fn read(&mut self, node: usize) {
         while let Some((id, outcome)) = self.net.read(node) {
@@ -360,7 +360,7 @@ impl Soak {
         self.net.is_connected(client).then(|| self.net.id(client))
     }
 
-    /// Readers read unless they sleep, and sometimes fall asleep.
+    /// Runs the readers that are not paused, and pauses some at random.
     fn read_lazily(&mut self) {
         for node in 0..self.net.nodes.len() {
             if self.naps[node] > self.net.now {
@@ -408,7 +408,7 @@ impl Soak {
         }
     }
 
-    /// Lets time pass, writing and reading now and then.
+    /// Advances time, with occasional writes and reads.
     fn exercise(&mut self, duration: Duration) {
         let deadline = self.net.now.after(duration);
         while self.net.now < deadline {
@@ -456,8 +456,8 @@ impl Soak {
         page
     }
 
-    /// Lets everything arrive. A window larger than what the receiver keeps beyond a gap
-    /// is slow, but something must be read every few epochs.
+    /// Runs until everything is delivered. A window larger than the receiver's reorder buffer is
+    /// slow, but must make progress every few epochs.
     fn deliver(&mut self) {
         let timeout = self.wire.borrow().configs[SERVER].epoch * 8;
         let mut deadline = self.net.now.after(timeout);
@@ -506,7 +506,7 @@ impl Soak {
         (self.read_count(), lost, self.net.clients().len())
     }
 
-    /// All sides close; nothing may be left.
+    /// Closes all sides, and checks that nothing is left.
     // spec: LSP-7.4
     fn close(&mut self) {
         for client in self.net.clients() {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::Instant;
 
-/// A bottleneck with a queue before it.
+/// A bottleneck link with a queue.
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
     /// Its bandwidth.
@@ -41,7 +41,7 @@ impl<P> Default for Wires<P> {
 }
 
 impl<P> Wires<P> {
-    /// No datagram is in flight.
+    /// An empty network.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -65,8 +65,7 @@ impl<P> Wires<P> {
         (first.key().0 <= now).then(|| first.remove())
     }
 
-    /// How long a datagram waits for the bottleneck and takes to pass it; `None` when its
-    /// queue is full.
+    /// A datagram's queueing and transmission delay at the bottleneck; `None` if the queue is full.
     pub fn queue(
         &mut self,
         now: Instant,
@@ -118,7 +117,7 @@ impl<P> Wires<P> {
 pub trait World {
     /// The virtual time.
     fn now(&mut self) -> &mut Instant;
-    /// When something happens next.
+    /// The time of the next event.
     fn next_at(&self) -> Option<Instant>;
     /// Processes the events at that time.
     fn advance(&mut self, at: Instant);

@@ -15,15 +15,15 @@ use crate::error::{BindError, CloseError, ConnectError, ReadError, RebindError, 
 use crate::shared::{Shared, Stats, random_isn, random_seed};
 use crate::socket::Socket;
 
-/// How long an address has to answer before the next one of the same server is asked, too
-/// (RFC 8305, section 5).
+/// The Happy Eyeballs delay before the server's next address is tried as well (RFC 8305, section
+/// 5).
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Whether a Connect has a number of its own.
+/// Whether a Connect carries an initial sequence number.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Connect {
     Numbered,
-    /// For servers of the course's years before 2021.
+    /// For course servers from before 2021.
     Unnumbered,
 }
 
@@ -89,7 +89,7 @@ impl Client {
         client.ok_or(ConnectError::NoAnswer { remote })
     }
 
-    /// Connects from a new socket; nothing if the server answers another question.
+    /// Connects from a new socket; `None` if the server's reply does not echo our sequence number.
     async fn dial(
         remote: SocketAddr,
         config: &Config,
@@ -128,7 +128,7 @@ impl Client {
         }))
     }
 
-    /// Waits for the connection's id; there is none if the server answers without our number.
+    /// Waits for the connection id; `None` if the server's reply does not echo our sequence number.
     async fn connected(&self) -> Result<Option<ConnId>, ConnectError> {
         loop {
             let news = self.shared.news.notified();
@@ -153,7 +153,7 @@ impl Client {
         }
     }
 
-    /// The connection's id, which the server gave it.
+    /// The connection id, which the server assigned.
     #[must_use]
     pub const fn conn_id(&self) -> ConnId {
         self.id
@@ -165,7 +165,7 @@ impl Client {
         self.remote
     }
 
-    /// The address of this end.
+    /// The local address.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.shared.lock().local
@@ -309,7 +309,7 @@ impl Drop for Client {
     }
 }
 
-/// Any address and port that can reach `remote`.
+/// The wildcard address of `remote`'s family, with an ephemeral port.
 const fn unspecified(remote: SocketAddr) -> SocketAddr {
     match remote {
         SocketAddr::V4(_) => SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),

@@ -11,19 +11,19 @@ pub struct Config {
     /// interoperates with the course's implementation; [`Config::original`] keeps the
     /// specification's timing.
     pub core: lsp_core::Config,
-    /// The kernel's receive and send buffers. Default 4 MiB each; the kernel may grant
-    /// less (`net.core.rmem_max`), which costs datagrams when many arrive at once.
+    /// The size of the kernel's receive and send buffers. Default 4 MiB each. The kernel may grant
+    /// less (`net.core.rmem_max`), which causes drops during bursts.
     pub socket_buffer_bytes: usize,
     /// Further server addresses for a client to try, when a name resolves to several. `localhost`
     /// often means `::1` first, while the server listens on `127.0.0.1` only.
     pub alternatives: Vec<SocketAddr>,
 }
 
-/// What of the configuration concerns the socket.
+/// The socket's part of the configuration.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SocketOptions {
     pub(crate) buffer_bytes: usize,
-    /// Whether a datagram that is too long for the path may travel in pieces.
+    /// Whether IP fragmentation is allowed.
     pub(crate) fragments: bool,
 }
 
@@ -48,7 +48,7 @@ impl Config {
         }
     }
 
-    /// What a socket needs to know.
+    /// The socket options.
     pub(crate) const fn socket(&self) -> SocketOptions {
         SocketOptions {
             buffer_bytes: self.socket_buffer_bytes,

@@ -12,46 +12,46 @@ use tokio::time::Sleep;
 use crate::shared::Shared;
 use crate::socket::{Buffers, Socket};
 
-/// Batches received or sent before others have their turn.
+/// The limit on batches received or sent before yielding to other tasks.
 const ROUNDS_MAX: usize = 16;
-/// Bytes that the core may hand out at once.
+/// The limit on bytes in one outgoing batch.
 const OUTGOING_BYTES_MAX: usize = 256 << 10;
-/// Datagrams that the core may hand out at once.
+/// The limit on datagrams in one outgoing batch.
 const TRANSMITS_MAX: usize = 512;
 /// Checksum failures on a socket after which it logs a warning, once.
 const CORRUPT_WARNING: u64 = 3;
 
-/// Carries between one socket and one core.
+/// Moves datagrams between one socket and one core.
 #[derive(Debug)]
 pub(crate) struct Driver {
     shared: Arc<Shared>,
     socket: Socket,
 }
 
-/// What follows a turn.
+/// The driver's next step after a turn.
 #[derive(Clone, Copy, Debug)]
 enum Next {
     /// There is more to do.
     Turn,
-    /// Nothing to do until then, unless something happens.
+    /// Sleep until this deadline, or until woken.
     Sleep(Option<stdx::Instant>),
-    /// All connections are over and there will be no more.
+    /// All connections have ended, and no new ones are accepted.
     End,
 }
 
-/// What one hold of the lock brought about.
+/// The result of one step under the lock.
 #[derive(Clone, Copy, Debug)]
 struct Stepped {
     timeout: Option<stdx::Instant>,
     /// Whether the core may have more to send.
     more: bool,
-    /// Whether another socket waits.
+    /// Whether a rebind is pending.
     moves: bool,
     over: bool,
 }
 
 impl Driver {
-    /// Starts the task. It ends by itself when the endpoint is over.
+    /// Starts the task. It exits once the endpoint has shut down.
     pub(crate) fn spawn(shared: Arc<Shared>, socket: Socket) {
         tokio::spawn(Self { shared, socket }.run());
     }
@@ -140,7 +140,7 @@ impl Driver {
         self.shared.news.notify_waiters();
     }
 
-    /// Gives the core what arrived and the time, and takes what it wants to send.
+    /// Passes the received datagrams and the time to the core, and collects its outgoing datagrams.
     fn step(&self, buffers: &mut Buffers, slots: usize, blocked: bool) -> Stepped {
         buffers.outgoing.clear();
         buffers.transmits.clear();

@@ -1,4 +1,4 @@
-//! Why an operation failed, one type for each operation.
+//! Error types, one for each operation.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ pub enum BindError {
     /// The socket could not be created or bound.
     #[error("cannot bind a UDP socket to {local}")]
     Socket {
-        /// The address asked for.
+        /// The requested address.
         local: SocketAddr,
         /// The operating system's error.
         #[source]
@@ -61,12 +61,12 @@ pub enum RebindError {
     /// A concurrent rebind superseded this one.
     #[error("another call moved the connection")]
     Overtaken,
-    /// The socket couldn't be made.
+    /// The socket could not be created.
     #[error("cannot bind a UDP socket to {local}")]
     Socket {
-        /// The address asked for.
+        /// The requested address.
         local: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -128,7 +128,7 @@ pub enum WriteError {
     /// The peer was lost.
     #[error("connection was lost")]
     Lost,
-    /// A server has no such connection, or no longer.
+    /// The server has no such connection, or it has ended.
     #[error("no connection {id}")]
     Unknown {
         /// The id.
@@ -156,7 +156,7 @@ pub enum CloseError {
         /// The number of lost connections.
         connections: usize,
     },
-    /// A server has no such connection, or no longer.
+    /// The server has no such connection, or it has ended.
     #[error("no connection {id}")]
     Unknown {
         /// The id.

@@ -24,12 +24,12 @@
 //!
 //! # Guarantees
 //!
-//! * **`write`** queues a message and returns; it waits only while the connection's queue
-//!   is full ([`lsp_core::Config::send_messages_max`] and `send_bytes_max`). That it
-//!   returned says nothing of delivery.
-//! * **`read`** returns messages in order, each once. After a loss it returns what is left
-//!   first and then the loss. A server's `read` names the connection, takes turns between
-//!   those that have something, and reports the end of each one once.
+//! * **`write`** queues a message and returns; it waits only while the connection's queue is full
+//!   ([`lsp_core::Config::send_messages_max`] and `send_bytes_max`). Its return does not imply
+//!   delivery.
+//! * **`read`** returns messages in order, exactly once. After a connection is lost, it returns the
+//!   remaining messages and then the error. A server's `read` also returns the connection id,
+//!   serves readable connections round-robin, and reports the end of each one once.
 //! * **`close`** stops reading and writing, waits until the peer has acknowledged what was
 //!   written, and fails if a peer was lost before that. When it returns, the socket is
 //!   closed and nothing is left running.
@@ -37,17 +37,16 @@
 //!   task continues until the written data is acknowledged or the peer is lost, at most about
 //!   `epoch_limit` epochs of silence later. The outcome is not reported; call `close` to get it. A
 //!   runtime that shuts down ends the task at once.
-//! * Every call may be dropped while it waits. `read` and `write` then have done nothing;
-//!   `close` goes on in the background.
+//! * Every call is cancel-safe: a dropped `read` or `write` has no effect, and a dropped `close`
+//!   continues in the background.
 //!
 //! # How it is driven
 //!
-//! One task owns the socket. It wakes for a datagram, for something to send or for a
-//! timer, gives the core what arrived, and sends what the core has, each in batches: one
-//! system call receives up to 32 datagrams, or many more where the kernel joins
-//! equal ones (GRO), and one sends up to 64 equal ones (GSO). Applications and the task
-//! share the core behind a mutex; a message is not queued anywhere else, so the core's
-//! bounds are all the bounds there are. See `docs/internals/lsp.md`.
+//! One task owns the socket. It wakes for a datagram, a write or a timer, passes received datagrams
+//! to the core, and sends the core's output, both in batches. One system call receives up to 32
+//! datagrams, or many more if the kernel coalesces them (GRO), and one sends up to 64 of equal
+//! length (GSO). Applications and the task share the core behind a mutex. Messages are queued
+//! nowhere else, so the core's limits are the only ones. See `docs/internals/lsp.md`.
 //!
 //! The cost of a wake-up does not depend on the number of connections: they are indexed by address
 //! and timers by deadline, so idle ones are not visited.

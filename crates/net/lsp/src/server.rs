@@ -1,4 +1,4 @@
-//! Many connections behind one socket.
+//! The server side: many connections on one socket.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Server {
         self.shared.lock().local
     }
 
-    /// The server's identity in version 2: what a client pins.
+    /// The server's version 2 public key, which clients pin.
     #[must_use]
     pub fn public_key(&self) -> PublicKey {
         self.shared.lock().endpoint.public_key()
@@ -159,7 +159,7 @@ impl Server {
         state.stats(handle)
     }
 
-    /// A client's address; `None` when there is no such connection, or no longer.
+    /// A client's address; `None` if the connection does not exist.
     #[must_use]
     pub fn remote_addr(&self, id: ConnId) -> Option<SocketAddr> {
         let state = self.shared.lock();
@@ -167,7 +167,7 @@ impl Server {
         state.endpoint.remote(handle)
     }
 
-    /// How many connections there are.
+    /// The number of connections.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.shared.lock().ids.len()

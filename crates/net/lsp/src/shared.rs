@@ -36,7 +36,7 @@ pub struct Stats {
     pub path: Option<Path>,
 }
 
-/// The clock of one endpoint: what the core calls the time.
+/// An endpoint's clock, which supplies the core's time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     start: std::time::Instant,
@@ -53,13 +53,13 @@ impl Clock {
         Instant::EPOCH.after(self.start.elapsed())
     }
 
-    /// The moment on tokio's clock.
+    /// Converts a core instant to tokio's clock.
     pub(crate) fn deadline(self, at: Instant) -> tokio::time::Instant {
         tokio::time::Instant::from_std(self.start + at.since(Instant::EPOCH))
     }
 }
 
-/// One endpoint as its handle and its driver see it.
+/// An endpoint, shared by its handle and its driver.
 #[derive(Debug)]
 pub(crate) struct Shared {
     state: Mutex<State>,
@@ -67,7 +67,7 @@ pub(crate) struct Shared {
     pub(crate) wake: Notify,
     /// Wakes readers, and a client that waits for its connection.
     pub(crate) news: Notify,
-    /// Wakes those who wait for the end.
+    /// Wakes tasks that wait for the driver to exit.
     pub(crate) ended: Notify,
     pub(crate) clock: Clock,
 }
@@ -87,7 +87,7 @@ impl Shared {
         self.state.lock()
     }
 
-    /// Unlocks, and wakes the driver unless it knows already.
+    /// Unlocks, and wakes the driver unless a wake-up is already pending.
     pub(crate) fn ask_driver(&self, mut state: MutexGuard<'_, State>) {
         let asked = core::mem::replace(&mut state.asked, true);
         drop(state);
@@ -96,7 +96,7 @@ impl Shared {
         }
     }
 
-    /// Closes every connection and takes no more; the driver ends when all are drained.
+    /// Closes every connection and stops accepting new ones. The driver exits when all are drained.
     pub(crate) fn shut_down(&self) {
         let mut state = self.lock();
         if !state.closing {
@@ -138,7 +138,7 @@ impl Shared {
         }
     }
 
-    /// Waits until the driver has ended; how many connections were lost while closing.
+    /// Waits for the driver to exit. Returns the number of connections lost while closing.
     pub(crate) async fn end(&self) -> Result<usize, Arc<io::Error>> {
         loop {
             let ended = self.ended.notified();
@@ -156,23 +156,23 @@ impl Shared {
     }
 }
 
-/// What the mutex protects.
+/// The state behind the mutex.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct State {
     pub(crate) endpoint: Endpoint,
     /// The socket's address.
     pub(crate) local: SocketAddr,
-    /// The socket that the driver is to go over to.
+    /// The new socket of a pending rebind.
     pub(crate) rebound: Option<Box<Socket>>,
     pub(crate) peers: BTreeMap<Handle, Peer>,
     pub(crate) ids: HashMap<ConnId, Handle>,
-    /// Connections that have something to read, in the order of their turns.
+    /// The round-robin queue of readable connections.
     ready: VecDeque<Handle>,
-    /// Ends that no read has reported yet and whose connection the core forgot.
+    /// Unreported ends of connections that the core has already removed.
     notices: VecDeque<(ConnId, ConnError)>,
     notices_max: usize,
-    /// Whether the driver was woken since it last looked.
+    /// Whether the driver was woken since its last step.
     pub(crate) asked: bool,
     pub(crate) closing: bool,
     /// Connections that were lost before everything was acknowledged.
@@ -180,18 +180,18 @@ pub(crate) struct State {
     /// Whether the driver has ended.
     pub(crate) over: bool,
     pub(crate) failure: Option<Arc<io::Error>>,
-    /// Whether the server that a client asks answers without the number that it was sent.
+    /// Whether the server replied without echoing the client's initial sequence number.
     pub(crate) unnumbered: bool,
-    /// What was read since the driver last looked whether the peer should know.
+    /// Bytes read since the driver was last woken to send a window update.
     untold_bytes: usize,
     owes: bool,
 }
 
-/// What this crate knows of a connection.
+/// The shell's state for a connection.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) id: ConnId,
-    /// Whether it is in the queue of those with something to read.
+    /// Whether it is in the queue of readable connections.
     ready: bool,
     /// Whether this end closed it.
     closing: bool,
@@ -201,7 +201,7 @@ pub(crate) struct Peer {
     room: Option<Arc<Notify>>,
 }
 
-/// What a read of a server finds.
+/// The result of polling a server for a message.
 #[derive(Debug)]
 pub(crate) enum Found {
     Message(ConnId, Bytes),
@@ -231,7 +231,7 @@ impl State {
         }
     }
 
-    /// Takes the core's events; whether readers have news.
+    /// Drains the core's events. Returns whether readers must be woken.
     pub(crate) fn take_events(&mut self, now: Instant) -> bool {
         let mut news = false;
         while let Some((handle, event)) = self.endpoint.poll_event() {
@@ -315,7 +315,7 @@ impl State {
         }
     }
 
-    /// The next message of the connection whose turn it is, or how one ended.
+    /// The next message or end of a connection, in round-robin order.
     pub(crate) fn read_next(&mut self) -> Found {
         if let Some((id, end)) = self.notices.pop_front() {
             return Found::End(id, end);
@@ -352,7 +352,7 @@ impl State {
         Found::Nothing
     }
 
-    /// Reads from the core, and notes whether the driver should tell the peer of the room.
+    /// Reads from the core, and records whether a window update may be due.
     pub(crate) fn read(&mut self, handle: Handle) -> Result<Option<Bytes>, ReadError> {
         let withheld = self.is_withholding(handle);
         let outcome = self.endpoint.read(handle);
@@ -367,7 +367,7 @@ impl State {
         outcome
     }
 
-    /// Whether the driver should be asked because of what was read; asks once.
+    /// Whether reads require waking the driver. Clears the flag.
     pub(crate) fn take_owes(&mut self) -> bool {
         if self.owes {
             self.untold_bytes = 0;
@@ -375,7 +375,7 @@ impl State {
         core::mem::take(&mut self.owes)
     }
 
-    /// Why a connection ended, if the core said.
+    /// The reason that a connection ended, if the core reported one.
     pub(crate) fn reason(&self, handle: Handle) -> Option<EndReason> {
         self.peers.get(&handle)?.reason
     }
@@ -386,15 +386,15 @@ impl State {
             .is_some_and(lsp_core::Connection::is_withholding)
     }
 
-    /// What a writer waits for when the queue of a connection is full. It is armed before
-    /// the lock is released, so that the core's event can't be missed.
+    /// The notification that a writer awaits while a connection's queue is full. It is armed before
+    /// the lock is released, so that the core's event cannot be missed.
     fn room(&mut self, handle: Handle) -> OwnedNotified {
         let peer = self.peers.get_mut(&handle);
         let peer = peer.expect("a connection that takes messages is known");
         Arc::clone(peer.room.get_or_insert_default()).notified_owned()
     }
 
-    /// Why the core didn't take a message, in this crate's words.
+    /// Converts the core's write error to this crate's.
     fn refusal(&self, id: ConnId, error: lsp_core::WriteError) -> WriteError {
         match error {
             lsp_core::WriteError::TooLong { bytes, bytes_max } => {
@@ -409,7 +409,7 @@ impl State {
         }
     }
 
-    /// Forgets the connections that the core has forgotten.
+    /// Removes the connections that the core has removed.
     fn forget_all_gone(&mut self) {
         self.ready.clear();
         self.notices.clear();
@@ -420,7 +420,7 @@ impl State {
         self.ids.retain(|_, handle| peers.contains_key(handle));
     }
 
-    /// Closes one of a server's connections, and lets a read report it.
+    /// Closes one of a server's connections, and queues its end for a read to report.
     pub(crate) fn close_conn(&mut self, now: Instant, id: ConnId) -> bool {
         let Some(&handle) = self.ids.get(&id) else {
             return false;
@@ -468,8 +468,8 @@ impl Peer {
     }
 }
 
-/// What may be read before the peer is told that there is room for more; a message counts
-/// for more than its bytes. It is told at the latest when everything was read.
+/// The bytes read before the driver is woken to send a window update; each message counts with an
+/// overhead. It is also woken once everything has been read.
 const UNTOLD_BYTES_MAX: usize = 64 << 10;
 const UNTOLD_MESSAGE_BYTES: usize = 512;
 
@@ -477,7 +477,7 @@ const UNTOLD_MESSAGE_BYTES: usize = 512;
 /// oldest, which the caller of `close` knows about anyway.
 const NOTICES_MAX: usize = 16_384;
 
-/// The system's randomness, as an initial number of a connection: not zero.
+/// A nonzero initial sequence number from the operating system's random source.
 // spec: LSP-1.3
 pub(crate) fn random_isn() -> Result<SeqNum, BindError> {
     let mut bytes = [0; 4];
@@ -487,7 +487,7 @@ pub(crate) fn random_isn() -> Result<SeqNum, BindError> {
     Ok(SeqNum::new(u64::from(number) + 1))
 }
 
-/// The system's randomness, from which an endpoint draws its own.
+/// An endpoint's seed, from the operating system's random source.
 pub(crate) fn random_seed() -> Result<Seed, BindError> {
     let mut bytes = [0; KEY_BYTES];
     fill_random(&mut bytes)?;

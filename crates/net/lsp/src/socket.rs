@@ -1,9 +1,8 @@
 //! A UDP socket that sends and receives in batches.
 //!
-//! Receiving takes up to [`BATCH_SIZE`] buffers from the kernel in one call, each of which
-//! may hold many datagrams of one length that the kernel joined (GRO). Sending hands over
-//! runs of equal datagrams to one address in one call (GSO). Where the kernel has neither,
-//! both work one by one.
+//! One receive call fills up to [`BATCH_SIZE`] buffers, each of which may hold many datagrams of
+//! equal length that the kernel coalesced (GRO). One send call passes a run of equal-length
+//! datagrams for one address (GSO). Without kernel support, both handle one datagram at a time.
 
 use std::cell::RefCell;
 use std::io::{self, IoSliceMut};
@@ -19,13 +18,13 @@ use tokio::net::UdpSocket;
 use crate::config::SocketOptions;
 use crate::sources::Sources;
 
-/// The longest datagram that UDP carries, rounded up: what joined datagrams fit in.
+/// The size of a receive buffer, which holds coalesced datagrams: the UDP maximum, rounded up.
 const SLOT_BYTES: usize = 1 << 16;
 /// The most bytes that one call may send: a little less than an IP packet.
 const RUN_BYTES_MAX: usize = 60_000;
 
-/// Buffers for one turn. A thread has one set, since no turn waits within itself: ten
-/// thousand sockets don't need ten thousand sets.
+/// Buffers for one turn of a driver. They are per thread rather than per socket, since a turn never
+/// awaits.
 #[derive(Debug)]
 pub(crate) struct Buffers {
     slots: Vec<u8>,
@@ -40,7 +39,7 @@ thread_local! {
 }
 
 impl Buffers {
-    /// Borrows this thread's set. Nothing that runs within may wait, or take it again.
+    /// Borrows this thread's buffers. `run` must not await or call this again.
     pub(crate) fn with<R>(run: impl FnOnce(&mut Self) -> R) -> R {
         BUFFERS.with_borrow_mut(|buffers| run(buffers.get_or_insert_with(Self::new)))
     }
@@ -55,7 +54,7 @@ impl Buffers {
         })
     }
 
-    /// The datagrams in the first `slots` slots, and where each came from.
+    /// The datagrams in the first `slots` slots, with their source addresses.
     pub(crate) fn datagrams(&self, slots: usize) -> impl Iterator<Item = (SocketAddr, &[u8])> {
         let filled = self.slots.chunks_exact(SLOT_BYTES).zip(&self.metas);
         filled.take(slots).flat_map(|(slot, meta)| {
@@ -69,7 +68,7 @@ impl Buffers {
     }
 }
 
-/// The socket, its state in the kernel, and what couldn't be sent yet.
+/// The socket, its offload state, and the datagrams that could not be sent yet.
 #[derive(Debug)]
 pub(crate) struct Socket {
     io: UdpSocket,
@@ -78,10 +77,10 @@ pub(crate) struct Socket {
     waiting: Waiting,
     /// Only for a server that listens on all addresses.
     sources: Option<Sources>,
-    /// The longest datagram worth joining with others: the kernel doesn't join what an
-    /// interface can't take whole.
+    /// The longest datagram to batch with GSO: the kernel rejects segments above the interface's
+    /// MTU.
     segment_bytes_max: usize,
-    /// Datagrams that the kernel refused, other than for want of room.
+    /// Datagrams that the kernel refused, other than for a full buffer.
     pub(crate) refused: u64,
 }
 
@@ -119,7 +118,7 @@ impl Socket {
         })
     }
 
-    /// Makes replies leave from the address that their peer called.
+    /// Makes each reply use the local address that its peer sent to.
     pub(crate) fn for_server(mut self) -> Self {
         self.sources = self.local.ip().is_unspecified().then(Sources::default);
         self
@@ -129,7 +128,7 @@ impl Socket {
         self.local
     }
 
-    /// Waits until there is something to receive, or room for what waits to be sent.
+    /// Waits until the socket is readable, or writable if datagrams are pending.
     pub(crate) async fn ready(&self) -> io::Result<()> {
         let interest = if self.is_blocked() {
             Interest::READABLE | Interest::WRITABLE
@@ -144,7 +143,7 @@ impl Socket {
         !self.waiting.transmits.is_empty()
     }
 
-    /// Receives a batch; how many slots were filled. Zero: there is nothing.
+    /// Receives a batch. Returns the number of slots filled, or zero if nothing is available.
     pub(crate) fn receive(&mut self, buffers: &mut Buffers) -> io::Result<usize> {
         let Buffers { slots, metas, .. } = buffers;
         let mut chunks = slots.chunks_exact_mut(SLOT_BYTES);
@@ -184,7 +183,7 @@ impl Socket {
         }
     }
 
-    /// Tries again what waits.
+    /// Retries the pending datagrams.
     pub(crate) fn send_waiting(&mut self) {
         let waiting = core::mem::take(&mut self.waiting);
         let Sent { transmits, bytes } = self.send_runs(&waiting.bytes, &waiting.transmits);
@@ -247,7 +246,7 @@ impl Socket {
     }
 }
 
-/// How far sending came.
+/// The progress of a send.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sent {
     transmits: usize,
@@ -294,8 +293,7 @@ impl Run {
     }
 }
 
-/// Whether an error of receiving is about one datagram, or about nothing, and not about the
-/// socket.
+/// Whether a receive error is transient or concerns a single datagram, rather than the socket.
 fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,4 +1,4 @@
-//! `kontiki miner block`: the nonce of a Bitcoin header, found by this machine or by a pool.
+//! `kontiki miner block`: searches for a Bitcoin header's nonce, locally or in a pool.
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -82,7 +82,7 @@ pub(super) fn script(text: &str) -> Result<Script, AddressError> {
     script.map(Script)
 }
 
-/// What a search came to.
+/// The outcome of a search.
 enum Found {
     Nonce(u32),
     Nothing,
@@ -114,7 +114,7 @@ pub(super) async fn run(mut args: BlockArgs) -> Result<ExitCode> {
     }
 }
 
-/// Looks for the nonce of one header.
+/// Searches for the nonce of one header.
 async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
     let target = header.target().with_context(|| {
         Hint::new(
@@ -156,7 +156,7 @@ pub(super) fn warn_of(script: &[u8]) {
     );
 }
 
-/// Solves one header after another of a template, until one has a nonce.
+/// Searches successive headers of a template until one is solved.
 async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> Result<ExitCode> {
     warn_of(pay_to);
     let json = if path == Path::new("-") {
@@ -198,7 +198,7 @@ async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> R
     bail!("no extra nonce was left")
 }
 
-/// Looks for a nonce, here or in a pool.
+/// Searches for a nonce, locally or in a pool.
 async fn find(args: &BlockArgs, header: Header, target: Target) -> Result<Found> {
     let nonce = match &args.server {
         Some(server) => match ask(args, server, header).await? {
@@ -214,7 +214,7 @@ async fn find(args: &BlockArgs, header: Header, target: Target) -> Result<Found>
     Ok(met.map_or(Found::Nothing, Found::Nonce))
 }
 
-/// Has a pool look for it.
+/// Submits the search to a pool.
 async fn ask(args: &BlockArgs, server: &str, header: Header) -> Result<Asked> {
     let (address, lsp) = super::target(server, &args.lsp)?;
     let job = Job {
@@ -235,7 +235,7 @@ async fn ask(args: &BlockArgs, server: &str, header: Header) -> Result<Asked> {
     super::ask(&job, server).await
 }
 
-/// Looks for it with this machine's CPUs.
+/// Searches on this machine's CPUs.
 async fn search_here(args: &BlockArgs, header: Header, target: Target) -> Result<Option<u32>> {
     let (from, to, threads) = (args.from, args.to, args.threads);
     let (kernel, progress) = (args.kernel, args.progress);

@@ -34,13 +34,13 @@ use tracing::Level;
 
 use self::monitoring::WorkerPages;
 
-/// How long a client with a key tries to reach the server again, unless it says so.
+/// The default reconnect timeout of a client whose job has a key.
 const RECONNECT: Duration = Duration::from_mins(1);
 
-/// How long a worker does: longer than a server needs to come back from repairs.
+/// The default reconnect timeout of a worker: long enough to outlast server maintenance.
 const WORKER_RECONNECT: Duration = Duration::from_mins(10);
 
-/// Where in the store a server keeps who it is.
+/// The store key of the server's private key.
 const IDENTITY: &[u8] = b"miner/identity";
 
 /// Arguments of `kontiki miner`.
@@ -222,7 +222,7 @@ async fn dispatch(args: MinerArgs) -> Result<ExitCode> {
     }
 }
 
-/// The addresses of what was typed: a port alone is of this machine.
+/// Resolves an address argument. A bare port refers to this machine.
 fn resolve(text: &str) -> Result<Vec<SocketAddr>> {
     if text.parse::<u16>().is_ok() {
         address::resolve(&format!("127.0.0.1:{text}"))
@@ -231,7 +231,7 @@ fn resolve(text: &str) -> Result<Vec<SocketAddr>> {
     }
 }
 
-/// Where a server is, and how to talk to it.
+/// A server's address and the transport configuration for it.
 fn target(server: &str, lsp: &LspArgs) -> Result<(SocketAddr, lsp::Config)> {
     let mut addresses = resolve(server)?;
     let mut config = lsp.config();
@@ -293,8 +293,8 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Who the server of a store is. One that was started again can so prove to workers and clients
-/// that it doesn't know their connections any more, and they need not wait until it counts as lost.
+/// The server's persistent private key. With it, a restarted server can send valid stateless
+/// resets, so workers and clients need not wait for a timeout.
 async fn identity(store: &Store) -> Result<SecretKey> {
     if let Some(found) = store.get(IDENTITY).await? {
         let bytes = <[u8; KEY_BYTES]>::try_from(&found.value[..]);
@@ -383,15 +383,15 @@ async fn client(args: ClientArgs) -> Result<ExitCode> {
     })
 }
 
-/// What became of a job that was given to a pool.
+/// The outcome of a job submitted to a pool.
 enum Asked {
     Outcome(Outcome),
-    /// There never was a connection, as was said.
+    /// The server was never reached. The error has been printed.
     Unreachable,
     Interrupted,
 }
 
-/// Has a pool do a job, and says how it goes.
+/// Runs a job on a pool, and shows its progress.
 async fn ask(job: &Job, server: &str) -> Result<Asked> {
     let mut watch = progress::Watch::new(job, server);
     let mut signals = Signals::new()?;

@@ -8,13 +8,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use miner::client::{Job, News};
 use miner_core::Progress;
 
-/// The rate is that of the last so many seconds: workers come and go.
+/// The sliding window for the hash rate, which changes as workers join and leave.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// After so long without anything done, the pool seems to have no worker.
+/// After this long without progress, the pool probably has no worker.
 const STALLED: Duration = Duration::from_secs(5);
 
-/// A bar.
+/// A progress bar.
 #[derive(Debug)]
 pub(super) struct Bar {
     bar: ProgressBar,
@@ -51,12 +51,12 @@ impl Bar {
     }
 }
 
-/// What was done when.
+/// The progress history, for estimating the rate.
 #[derive(Debug, Default)]
 struct Pace {
-    /// The reports of the last while.
+    /// The recent progress reports.
     reports: VecDeque<(Instant, u64)>,
-    /// When anything was last done.
+    /// The time of the last progress.
     moved: Option<Instant>,
 }
 

@@ -1,4 +1,4 @@
-//! The pool's Stratum listener: where its templates come from, and where its blocks go.
+//! The pool's Stratum listener: fetches block templates, and saves and submits solved blocks.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ const LOG_TARGET: &str = "kontiki::miner::stratum";
 
 /// How long a template or submit command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// Blocks that wait to be saved. Miners that find more are slowed down.
+/// The limit on blocks queued for saving. Beyond it, miners get backpressure.
 const BLOCKS_MAX: usize = 16;
 const HEADING: &str = "Stratum";
 
@@ -116,7 +116,7 @@ impl Pool {
 }
 
 impl StratumArgs {
-    /// Makes the checks of a start, except that it runs no command.
+    /// Runs the start-up checks, without running any command.
     pub(super) fn check(&self, reach: Reach) -> Result<()> {
         let Some(address) = &self.stratum else {
             return Ok(());
@@ -216,7 +216,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
-/// Runs a shell command with this input, and returns its output. Its errors go to ours.
+/// Runs a shell command with this input, and returns its output. It inherits stderr.
 async fn shell(command: &str, input: &str) -> Result<Vec<u8>> {
     let mut shell = Command::new("sh");
     shell

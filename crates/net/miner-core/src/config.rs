@@ -36,7 +36,7 @@ pub struct Config {
     /// Ranges of up to this many nonces are checked in full: a sample would prove little, and
     /// 65,536 take a millisecond.
     pub check_whole_nonces: u64,
-    /// Nonces that a check hashes at most.
+    /// The limit on nonces hashed by one check.
     pub check_nonces_max: u64,
     /// How long a job with a key is kept after it finished or its client disconnected.
     pub retention: Duration,
@@ -90,7 +90,7 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] says which rule is broken.
+    /// [`ConfigError`] names the violated rule.
     pub fn validate(self) -> Result<Self, ConfigError> {
         let rules = [
             (

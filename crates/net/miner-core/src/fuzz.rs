@@ -167,8 +167,8 @@ pub fn stratum_samples() -> Vec<Vec<u8>> {
     vec![text.into_bytes()]
 }
 
-/// A Stratum session takes any lines; `t` is a timeout and `b` a new block. It sends only JSON
-/// lines, and reports a block only once and only if the header meets the target.
+/// Checks that a Stratum session, given any lines, sends only JSON lines, and reports a block only
+/// once and only if the header meets the target. The line `t` is a timeout, and `b` a new block.
 ///
 /// # Panics
 ///
@@ -311,7 +311,7 @@ pub fn pool(bytes: &[u8]) {
     }
 }
 
-/// What a worker was asked for.
+/// A range assigned to a worker.
 struct Given {
     worker: WorkerId,
     range: RangeId,
@@ -342,7 +342,7 @@ fn submission(who: u8, how: u8) -> Submission {
     }
 }
 
-/// Answers one of the ranges that were given out: rightly, wrongly, or under a false id.
+/// Answers one of the assigned ranges: correctly, incorrectly, or with a wrong id.
 fn answer(pool: &mut Pool, now: Instant, given: &mut Vec<Given>, how: u8) {
     if given.is_empty() {
         return;

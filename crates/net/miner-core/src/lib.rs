@@ -1,4 +1,4 @@
-//! The miner pool as a state machine: jobs of clients, cut into ranges for workers.
+//! The miner pool as a state machine: splits clients' jobs into ranges for workers.
 //!
 //! A client asks for the smallest hash over a range of nonces, of a message or of a Bitcoin header;
 //! the search for a header ends as soon as one meets the target. The [`Pool`] sizes ranges by each
@@ -50,32 +50,32 @@
 //!
 //! # Verification
 //!
-//! One hash shows that a claimed nonce has the claimed hash. It doesn't show that no other nonce of
-//! the range has a smaller one; only hashing the range again would. So the server's own kernel
-//! samples: every result of a worker until one of some size has passed, and then one in
-//! [`Config::check_one_in`], is checked over a sixteenth of its range. A worker of ours reports the
-//! minimum of each sixteenth, and one of them must come out exactly; from an original worker there
-//! is only the total, which must not be beaten. A worker that is caught loses its connection and
-//! all its credit in unfinished jobs, and that work is done again. Cheating is not ruled out: a
-//! worker is caught only if it is sampled while cheating, and a job that was answered before that
-//! stays answered.
+//! One hash verifies that a claimed nonce has the claimed hash, but only rehashing the range would
+//! prove that it is the minimum. So the server spot-checks a sixteenth of a range with its own
+//! kernel: for every result of a worker until a sufficiently large one has passed, and then for one
+//! in [`Config::check_one_in`]. A Kontiki worker reports the minimum of each sixteenth, and the
+//! sampled one must match exactly; an original worker reports only the overall minimum, which the
+//! sample must not beat. A worker that is caught is disconnected and loses all its credit in
+//! unfinished jobs, and that work is redone. Cheating remains possible: a worker is caught only if
+//! it is sampled while cheating, and jobs answered before that are not revisited.
 //!
 //! A nonce that meets a header's target needs no such trust: one hash proves it.
 //!
 //! # Trade-offs
 //!
-//! Speeds are counted in hashes of messages; a header's nonce counts as two, which is what
-//! it costs with every kernel, within a tenth.
+//! Speeds are counted in message hashes. A header's nonce counts as two, which is accurate to
+//! within 10 % for every kernel.
 //!
 //! A smaller job preempts only queued ranges, not running ones, so it waits for up to
 //! [`Config::range_span`]. The order of jobs is recomputed for every batch of inputs, which costs
 //! microseconds for a thousand jobs.
 //!
-//! # It is not
+//! # Limitations
 //!
-//! * a defence against many colluding workers: there is no voting;
-//! * a proof of work done: a job's answer is as good as its least sampled worker;
-//! * a store: [`Action::Save`] says what to keep, and the shell keeps it.
+//! * There is no voting, and so no defence against many colluding workers.
+//! * There is no proof that the work was done: an answer is only as reliable as its least sampled
+//!   worker.
+//! * The pool stores nothing: it emits [`Action::Save`], and the shell persists the record.
 
 mod config;
 #[doc(hidden)]

@@ -1,18 +1,18 @@
 //! The pool's fixed limits.
 
-/// Bytes of a message to mine. With its escapes in JSON it must fit a datagram.
+/// The longest message to mine, in bytes. With JSON escapes it must fit a datagram.
 pub const MESSAGE_BYTES_MAX: usize = 1_000;
 
-/// Bytes of the encoded form of any message of the protocol.
+/// The longest encoded protocol message, in bytes.
 pub const WIRE_BYTES_MAX: usize = 8 * 1_024;
 
-/// Bytes of a job's key.
+/// The longest job key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64;
 
 /// The number of subranges whose minima a Kontiki worker reports.
 pub const PIECES: usize = 16;
 
-/// Ranges that one worker holds at most, whatever their size.
+/// The limit on ranges assigned to one worker, whatever their size.
 pub const OUTSTANDING_MAX: usize = 32;
 
 /// The limit on queued spot checks. Workers' first results are checked regardless.
@@ -22,7 +22,7 @@ pub const CHECKS_MAX: usize = 16;
 /// stay finite.
 pub const SPEED_MAX: f64 = 1e15;
 
-/// Bytes of a job's record in the store.
+/// The largest stored job record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
 
 const _: () = assert!(

@@ -1,21 +1,21 @@
 //! The messages between clients, the server and workers: JSON, as in the original course.
 //!
-//! An original message has the keys `Type` (0 join, 1 request, 2 result), `Data`, `Lower`, `Upper`,
-//! `Hash` and `Nonce`, all of them always. What ours add is in one more key, `Ext`, which original
-//! peers ignore:
+//! An original message always has the keys `Type` (0 join, 1 request, 2 result), `Data`, `Lower`,
+//! `Upper`, `Hash` and `Nonce`. Kontiki's extension uses one more key, `Ext`, which original peers
+//! ignore:
 //!
-//! * A worker of ours joins with `Ext: {Version, Speed, Headers}`. Only then do its requests
-//!   carry `Ext: {Version, Range, Header}`, of which it repeats `Range` in the result together
-//!   with the minima of sixteen pieces, and only it is sent `Type` 4, which takes a range back.
-//! * A client of ours asks with `Ext: {Version, Key, Progress, Header}`. Only then is it sent
+//! * A Kontiki worker joins with `Ext: {Version, Speed, Headers}`. Only such a worker gets requests
+//!   with `Ext: {Version, Range, Header}`, and `Type` 4, which cancels a range. Its result echoes
+//!   `Range`, and adds the minima of sixteen subranges.
+//! * A Kontiki client submits with `Ext: {Version, Key, Progress, Header}`. Only such a client gets
 //!   `Type` 3, the progress of its job.
-//! * A rejected peer gets `Type` 5, with the reason in `Data`. Only peers that speak version 2 of
-//!   LSP are sent it, since no original does.
-//! * `Header` says that `Data` is a Bitcoin header, as 160 hexadecimal digits, and not text to be
-//!   hashed. Only workers that said `Headers` are asked for one.
+//! * A rejected peer gets `Type` 5, with the reason in `Data`. It is sent only to peers that use
+//!   LSP version 2, which no original does.
+//! * `Header` marks `Data` as a Bitcoin header in 160 hexadecimal digits, rather than text to hash.
+//!   Only workers that announced `Headers` are assigned one.
 //!
-//! An original server ignores `Ext` in a join or a request and answers without it, which tells our
-//! peers to omit it too.
+//! An original server ignores `Ext` in a join or a request and replies without it, after which
+//! Kontiki peers omit it too.
 
 use miner_kernels::{Best, Problem};
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ const VERSION: u32 = 1;
 /// A message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Message {
-    /// Worker to server: give me work.
+    /// Worker to server: join the pool.
     Join {
         /// Nonces per second as the worker measured it; `None` from an original worker.
         speed: Option<f64>,

@@ -117,19 +117,19 @@ pub struct NonceSet {
 }
 
 impl NonceSet {
-    /// Whether nothing is in it.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// How many nonces.
+    /// The number of nonces.
     #[must_use]
     pub const fn count(&self) -> u128 {
         self.count
     }
 
-    /// The ranges, from the smallest.
+    /// The ranges in ascending order.
     pub fn ranges(&self) -> impl Iterator<Item = Nonces> + '_ {
         self.ranges.values().copied()
     }

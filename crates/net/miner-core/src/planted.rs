@@ -3,7 +3,7 @@
 //! Compiled in only with the feature `planted`; without it [`planted!`] is the constant
 //! `false`.
 
-/// A bug that some miner pool had, or might well have.
+/// A plausible bug in a miner pool.
 #[cfg(feature = "planted")]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum PlantedBug {
@@ -15,7 +15,7 @@ pub enum PlantedBug {
     NoRehash,
     /// A worker that was caught keeps the credit for what it did before.
     LiarKeepsCredit,
-    /// The ranges of a lost worker are not given to others.
+    /// The ranges of a lost worker are not reassigned.
     LostRangesForgotten,
     /// A header is given to a worker that knows messages only.
     HeadersToAll,
@@ -25,7 +25,7 @@ pub enum PlantedBug {
     OutstandingSavedAsDone,
 }
 
-/// Whether a bug is to be shown; the constant `false` without the feature.
+/// Whether a bug is planted; the constant `false` without the feature.
 #[cfg(feature = "planted")]
 macro_rules! planted {
     ($config:expr, $bug:ident) => {

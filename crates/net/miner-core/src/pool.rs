@@ -157,13 +157,13 @@ pub struct PoolFull;
 /// A pool's counters.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Counters {
-    /// Ranges handed out.
+    /// Ranges assigned.
     pub assigned: u64,
-    /// Results that counted.
+    /// Results accepted.
     pub accepted: u64,
     /// Results that came after their range was revoked, or under an unknown id.
     pub late: u64,
-    /// Ranges that were handed to one more worker because they were late.
+    /// Overdue ranges that were hedged on another worker.
     pub hedged: u64,
     /// Queued ranges that were revoked in favour of a smaller job.
     pub preempted: u64,
@@ -184,7 +184,7 @@ pub struct WorkerStatus {
     pub id: WorkerId,
     /// Nonces per second as measured; `None` before its first result.
     pub speed: Option<f64>,
-    /// Ranges it holds.
+    /// The number of ranges assigned to it.
     pub ranges: usize,
 }
 
@@ -192,21 +192,21 @@ pub struct WorkerStatus {
 ///
 /// * Inputs: [`Self::on_worker_joined`], [`Self::on_worker_lost`], [`Self::on_result`],
 ///   [`Self::on_client_lost`], [`Self::on_checked`], [`Self::on_timeout`].
-/// * Verbs: [`Self::submit`], [`Self::restore`].
+/// * Commands: [`Self::submit`], [`Self::restore`].
 /// * Outputs: [`Self::poll_action`], to be called until it is empty after every input.
-/// * Time: [`Self::poll_timeout`] says when to call [`Self::on_timeout`]; calling it at other
-///   times does no harm. Times never decrease.
+/// * Time: [`Self::poll_timeout`] returns when to call [`Self::on_timeout`]; calling it at other
+///   times is harmless. Times never decrease.
 ///
-/// Nothing must be durable before anything is sent: a record that is lost costs work, not
-/// correctness, because a client that finds its key unknown asks again. It never panics on
-/// what clients and workers send.
+/// No message has to wait for durability: a lost record costs work, not correctness, because a
+/// client whose key is unknown resubmits its job. The pool never panics on input from clients or
+/// workers.
 #[derive(Debug)]
 pub struct Pool {
     config: Config,
     prng: Prng,
     jobs: BTreeMap<JobId, Job>,
     workers: BTreeMap<WorkerId, Worker>,
-    /// What workers hold. Invariant: a live range's chunk names it as a holder.
+    /// The assigned ranges. Invariant: a live range's chunk lists it as a holder.
     ranges: BTreeMap<RangeId, Range>,
     checks: BTreeMap<CheckId, Held>,
     actions: VecDeque<Action>,
@@ -317,7 +317,7 @@ impl Pool {
         self.schedule(now);
     }
 
-    /// Takes a worker away and frees what it holds.
+    /// Removes a worker and releases its ranges.
     fn remove_worker(&mut self, worker: WorkerId) -> Option<Worker> {
         let found = self.workers.remove(&worker)?;
         for range in &found.queue {
@@ -444,7 +444,7 @@ impl Pool {
         jobs.flatten().chain(late).min()
     }
 
-    /// The next thing to do.
+    /// The next action for the shell.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }
@@ -464,7 +464,7 @@ impl Pool {
         })
     }
 
-    /// How many jobs are not answered yet.
+    /// The number of unanswered jobs.
     #[must_use]
     pub fn unanswered(&self) -> usize {
         self.jobs
@@ -478,8 +478,7 @@ impl Pool {
         self.next_id
     }
 
-    /// Gives a client its answer; a job with a key stays for a while, in case it did not
-    /// arrive.
+    /// Sends a client its answer. A job with a key is retained, in case the answer is lost.
     fn deliver(&mut self, now: Instant, id: JobId, best: Best) {
         let until = now.after(self.config.retention);
         let Some(job) = self.jobs.get_mut(&id) else {
@@ -515,7 +514,7 @@ impl Pool {
         }
     }
 
-    /// Emits the records of jobs that changed, each at most once in a while.
+    /// Emits the records of changed jobs, each at most once per save interval.
     fn save_due(&mut self, now: Instant) {
         for job in self.jobs.values_mut() {
             if job.is_dirty && job.save_at(&self.config) <= now {

@@ -10,7 +10,8 @@ use crate::submission::puzzle;
 
 /// The version of the format.
 const VERSION: u32 = 1;
-/// That of a header's record. An older program must not take it for that of a message.
+/// The version of a header job's record, so that an older program does not read it as a message
+/// job.
 const VERSION_OF_HEADER: u32 = 2;
 
 /// The persistent state of a job with a key: the request, the remaining ranges and the best result.

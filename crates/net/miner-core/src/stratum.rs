@@ -15,9 +15,9 @@ use stdx::Instant;
 
 /// The longest line that a miner may send.
 pub const LINE_BYTES_MAX: usize = 4_096;
-/// The latest jobs of a session, for which shares are still accepted.
+/// The number of a session's latest jobs for which shares are still accepted.
 pub const JOBS_MAX: usize = 8;
-/// The time between shares that the difficulty aims at.
+/// The target interval between shares.
 pub const SHARE_INTERVAL: Duration = Duration::from_secs(10);
 /// The lowest share difficulty: about 16 hashes. Below 2^-32 miners miscalculate the target.
 pub const DIFFICULTY_MIN: f64 = 1.0 / 268_435_456.0;
@@ -26,7 +26,7 @@ pub const DIFFICULTY_MIN: f64 = 1.0 / 268_435_456.0;
 const JOB_INTERVAL: Duration = Duration::from_secs(30);
 /// The time that a miner has to subscribe and authorize.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// This many shares change the difficulty before the interval is over.
+/// This many shares trigger an early difficulty adjustment.
 const RETARGET_SHARES: f64 = 16.0;
 /// The smallest and largest factor of one change.
 const RETARGET_FACTORS: (f64, f64) = (0.25, 256.0);
@@ -34,7 +34,7 @@ const RETARGET_FACTORS: (f64, f64) = (0.25, 256.0);
 const SHARES_MAX: usize = 4_096;
 /// Consecutive refused requests after which the connection is closed.
 const ERRORS_MAX: u32 = 256;
-/// Worker names of one connection, and the bytes of each.
+/// The limits on a connection's worker names, and on the bytes of each.
 const WORKERS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 128;
 /// How far a miner may advance a job's time. Nodes accept blocks up to two hours ahead.
@@ -62,7 +62,7 @@ pub struct Work {
     pub branch: Vec<[u8; 32]>,
 }
 
-/// What the shell must do.
+/// An action for the shell.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Send this line, followed by a line feed.
@@ -144,7 +144,7 @@ impl Session {
         }
     }
 
-    /// There is new work. If it builds on another block, shares of earlier jobs are stale.
+    /// Handles new work. If it builds on another block, shares of earlier jobs are stale.
     pub fn on_work(&mut self, now: Instant, work: Arc<Work>) {
         let is_clean = work.previous != self.work.0.previous;
         self.work = (work, now);
@@ -153,7 +153,7 @@ impl Session {
         }
     }
 
-    /// A line has arrived.
+    /// Handles a line from the miner.
     pub fn on_line(&mut self, now: Instant, line: &[u8]) {
         if line.len() > LINE_BYTES_MAX {
             return self.actions.push_back(Action::Close("a line is too long"));
@@ -208,7 +208,7 @@ impl Session {
         self.deadline
     }
 
-    /// Time has passed.
+    /// Fires the timers that are due.
     pub fn on_timeout(&mut self, now: Instant) {
         if now < self.deadline {
             return;
@@ -221,7 +221,7 @@ impl Session {
         self.notify(now, false);
     }
 
-    /// The next thing to do.
+    /// The next action for the shell.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }

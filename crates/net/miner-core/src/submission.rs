@@ -46,7 +46,7 @@ pub enum SubmitError {
 }
 
 impl Submission {
-    /// The range and what it is hashed with.
+    /// Validates the submission, and returns its range and puzzle.
     pub(crate) fn prepare(&self) -> Result<(Nonces, Puzzle), SubmitError> {
         let nonces = Nonces::new(self.lower, self.upper).ok_or(SubmitError::Empty)?;
         let key_bytes = self.key.as_ref().map_or(1, String::len);
@@ -57,7 +57,7 @@ impl Submission {
     }
 }
 
-/// What nonces are hashed with, if a message is one of the problem.
+/// The puzzle for a message, if the message is valid for the problem.
 pub(crate) fn puzzle(
     problem: Problem,
     message: &str,

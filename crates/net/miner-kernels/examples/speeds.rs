@@ -1,7 +1,7 @@
-//! How fast this CPU hashes: every kernel, and what one would write without them.
+//! Measures this CPU's hash rate with every kernel, and with baselines that use none.
 //!
-//! Prints a line of JSON for each: `{"problem", "name", "per_second"}`, on one core, the best
-//! of several rounds. `cargo xtask bench miner` reads it.
+//! Prints a line of JSON for each: `{"problem", "name", "per_second"}`, on one core, the best of
+//! several rounds. `cargo xtask bench miner` reads it.
 #![expect(clippy::print_stdout, reason = "it prints what it measured")]
 
 use std::hint::black_box;

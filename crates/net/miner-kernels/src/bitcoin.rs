@@ -1,9 +1,9 @@
-//! Bitcoin's proof of work: a header of 80 bytes whose double SHA-256, read as a
-//! little-endian number of 256 bits, is at most the target.
+//! Bitcoin's proof of work: an 80-byte header whose double SHA-256, read as a little-endian 256-bit
+//! number, is at most the target.
 //!
-//! Unlike the CMU search this one stops at the first success. The first 64 bytes of the
-//! header don't contain the nonce and are absorbed once. The hash of the hash needs only its
-//! most significant word to be turned down, which is ready three rounds before the end.
+//! Unlike the CMU search, this one stops at the first success. The first 64 bytes of the header do
+//! not contain the nonce and are absorbed once. A nonce can be rejected by the most significant
+//! word of the second hash alone, which is known three rounds before the end.
 
 use core::fmt;
 use core::ops::RangeInclusive;
@@ -35,7 +35,7 @@ pub enum ParseHeaderError {
     Digit(usize),
 }
 
-/// A target that no header can have.
+/// Compact bits that encode no valid target.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("the bits {0:#010x} are not a target: negative, zero or beyond 256 bits")]
 pub struct BadTarget(pub u32);
@@ -81,11 +81,11 @@ impl Header {
         u32::from_le_bytes([self.0[72], self.0[73], self.0[74], self.0[75]])
     }
 
-    /// The target that the header names.
+    /// The target that the header's bits encode.
     ///
     /// # Errors
     ///
-    /// [`BadTarget`] if its bits mean no target.
+    /// [`BadTarget`] if they encode no valid target.
     pub fn target(&self) -> Result<Target, BadTarget> {
         Target::from_bits(self.bits())
     }
@@ -184,7 +184,7 @@ impl fmt::Debug for Header {
 }
 
 impl fmt::Display for BlockHash {
-    /// As explorers show it: the most significant byte first.
+    /// Formats it as block explorers do: the most significant byte first.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = self.0.iter().rev();
         bytes.try_for_each(|byte| write!(f, "{byte:02x}"))
@@ -240,7 +240,7 @@ impl Target {
         hash.0.iter().rev().le(self.0.iter())
     }
 
-    /// The share of all hashes that meet it.
+    /// The probability that a hash meets it.
     #[must_use]
     pub fn probability(&self) -> f64 {
         let digits = self.0.iter().rev();
@@ -263,7 +263,7 @@ impl fmt::Display for Target {
 /// A header and a target, ready for the kernels.
 #[derive(Clone, Debug)]
 pub(crate) struct Grind {
-    /// After the first 64 bytes.
+    /// The midstate after the first 64 bytes.
     pub(crate) state: State,
     /// The rest of the header, with zero for the nonce, and padding.
     pub(crate) block: Block,
@@ -297,7 +297,7 @@ impl Grind {
         self.target = target;
     }
 
-    /// The block that hashes a digest, with zeros for the digest.
+    /// The padded block for the second hash, with zeros in place of the digest.
     #[expect(
         clippy::unused_self,
         reason = "a constant of what is ground, like `block`"

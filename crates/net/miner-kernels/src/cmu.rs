@@ -1,14 +1,14 @@
 //! The hash of the CMU course and its minimum over a range of nonces.
 //!
-//! The hash of a message and a nonce is the first eight bytes, big-endian, of the SHA-256 of
-//! the message, a space and the nonce in decimal. A search looks at every nonce of a range:
-//! it cannot stop early, so all that helps is to hash faster.
+//! The hash of a message and a nonce is the first eight bytes, big-endian, of the SHA-256 of the
+//! message, a space and the nonce in decimal. A search must hash every nonce of a range: it cannot
+//! stop early, so only the hash rate matters.
 //!
-//! A search goes in runs of up to 1,000 nonces that differ in their last three digits. What
-//! comes before them is absorbed once (the *midstate*), the digits before the last three are
-//! counted up in place as text, and the kernels get one block in which one word, or two
-//! neighbours, vary. Where the padding doesn't fit behind the nonce (56 to 63 bytes beyond
-//! the last whole block) a second block follows.
+//! A search proceeds in runs of up to 1,000 nonces that differ in their last three digits. The
+//! preceding blocks are absorbed once (the *midstate*), the leading digits are incremented in place
+//! as text, and the kernels get one block in which one word, or two adjacent ones, vary. If the
+//! padding does not fit after the nonce (56 to 63 bytes beyond the last whole block), a second
+//! block follows.
 
 use core::ops::RangeInclusive;
 
@@ -24,7 +24,7 @@ use crate::suffix::{DIGITS, RUN, SUFFIXES, Suffixes};
 pub struct Best {
     /// The hash.
     pub hash: u64,
-    /// Where it was found.
+    /// Its nonce.
     pub nonce: u64,
 }
 
@@ -42,7 +42,7 @@ pub struct Message {
     midstate: State,
     /// What follows the last whole block: the end of the message and the space.
     rest: Vec<u8>,
-    /// Of the message with its space.
+    /// The length of the message, including the space.
     bytes: u64,
 }
 
@@ -78,7 +78,7 @@ impl Run {
         self.tail.filter(|_| self.word == 15)
     }
 
-    /// The better of `best` and what was found at a suffix, if that belongs to the run.
+    /// The better of `best` and the hash at a suffix, if that suffix belongs to the run.
     pub(crate) fn better(
         &self,
         best: Option<Best>,
@@ -199,15 +199,15 @@ fn suffix(value: u64) -> usize {
     usize::try_from(value).expect("less than 1,000")
 }
 
-/// What follows the midstate: the rest of the message, digits and padding.
+/// The input after the midstate: the rest of the message, digits and padding.
 ///
 /// The rest and the space take at most 63 bytes, digits 20, padding 9: two blocks.
 #[derive(Debug)]
 struct Tail {
     bytes: [u8; 128],
-    /// Up to the end of the digits.
+    /// The length up to the end of the digits.
     filled: usize,
-    /// Of the whole message, in bits.
+    /// The length of the whole message, in bits.
     bits: u64,
 }
 
@@ -244,7 +244,7 @@ impl Tail {
     }
 }
 
-/// A number that counts up as text, in place.
+/// A decimal counter that is incremented in place, as text.
 #[derive(Debug)]
 struct Counter {
     value: u64,
@@ -254,7 +254,7 @@ struct Counter {
 }
 
 impl Counter {
-    /// Of `u64::MAX`.
+    /// The number of digits in `u64::MAX`.
     const DIGITS_MAX: usize = 20;
 
     fn new(value: u64) -> Self {

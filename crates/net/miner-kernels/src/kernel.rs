@@ -57,7 +57,7 @@ impl Kernel {
     /// The portable kernel.
     pub const PORTABLE: Self = Self(Instructions::Portable);
 
-    /// All that this CPU can run.
+    /// All kernels that this CPU supports.
     #[must_use]
     pub fn all() -> Vec<Self> {
         let here = ALL.into_iter().filter(|kernel| kernel.are_here());
@@ -66,8 +66,8 @@ impl Kernel {
 
     /// Measures all kernels for about `duration` each and returns them, the fastest first.
     ///
-    /// The best of several short rounds counts, so that another process that runs in
-    /// between does not decide.
+    /// The best of several short rounds counts, which filters out interference from other
+    /// processes.
     #[must_use]
     pub fn measure(problem: Problem, duration: Duration) -> Vec<Speed> {
         const ROUNDS: u32 = 5;

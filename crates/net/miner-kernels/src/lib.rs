@@ -1,9 +1,9 @@
-//! Proof-of-work hashing, as fast as the CPU can.
+//! SIMD kernels for proof-of-work hashing.
 //!
-//! Two problems are solved here. [`Message::minimum`] is the CMU course's: of all nonces in a
-//! range, which one gives the smallest hash together with a message? [`Header::search`] is
-//! Bitcoin's: which nonce makes the double hash of a block's header small enough? A [`Puzzle`] is
-//! either of them, in the form that a pool shares out.
+//! There are two problems. [`Message::minimum`] is the CMU course's: it finds the nonce in a range
+//! that gives the smallest hash together with a message. [`Header::search`] is Bitcoin's: it finds
+//! a nonce with which a block header's double hash meets the target. A [`Puzzle`] is either of
+//! them, in the form that a pool distributes.
 //!
 //! ```
 //! use miner_kernels::{Best, Kernel, Message, Problem};
@@ -15,13 +15,12 @@
 //!
 //! # Kernels
 //!
-//! A [`Kernel`] is a set of instructions to hash with: the CPU's SHA instructions with
-//! four nonces interleaved, AVX-512 with sixteen nonces side by side, AVX2 with eight, or
-//! plain Rust with four. Which one is fastest depends on the CPU, and not in a way
-//! that its model number tells: [`Kernel::measure`] runs them all for a moment.
+//! A [`Kernel`] is an implementation for one instruction set: SHA-NI with four interleaved nonces,
+//! AVX-512 with sixteen lanes, AVX2 with eight, or portable Rust with one nonce at a time. The CPU
+//! model does not predict which is fastest, so [`Kernel::measure`] benchmarks them all briefly.
 //!
-//! All kernels share what is done once for many nonces: the midstate before the first block
-//! that varies, the rounds before the first word that varies, and the terms of the message
+//! All kernels share the work that is precomputed for many nonces: the midstate before the first
+//! block that varies, the rounds before the first word that varies, and the terms of the message
 //! schedule without a varying word.
 //!
 //! # Trade-offs

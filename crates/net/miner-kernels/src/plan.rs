@@ -1,8 +1,8 @@
 //! Precomputes the part of a block that is the same for all nonces.
 //!
-//! Only a few words of a block change from nonce to nonce. The rounds before the first of
-//! them come out the same every time, and so do the terms of the message schedule that
-//! don't contain one. Both are worked out once, in scalar arithmetic.
+//! Only a few words of a block change from nonce to nonce. The rounds before the first of them are
+//! constant, and so are the terms of the message schedule that do not depend on one. Both are
+//! computed once, in scalar arithmetic.
 
 use crate::sha256::{Block, K, State, first_rounds, small_sigma0, small_sigma1};
 
@@ -11,9 +11,9 @@ use crate::sha256::{Block, K, State, first_rounds, small_sigma0, small_sigma1};
 pub(crate) struct Plan {
     /// The chaining value before the block, to be added at the end.
     pub(crate) state: State,
-    /// After the rounds before `FIRST`.
+    /// The state after the rounds before `FIRST`.
     pub(crate) early: State,
-    /// The words, with zeros where digits go.
+    /// The words, with zeros in place of the digits.
     pub(crate) words: Block,
     /// For the rounds 0 to 31: the constant, plus the word where that is the same for all.
     pub(crate) keyed: [u32; 32],

@@ -1,8 +1,8 @@
-//! Both problems as one: a hash of 64 bits for each nonce, the smaller the better.
+//! A common interface to both problems: each nonce has a 64-bit hash, and smaller is better.
 //!
-//! A pool cuts, checks and compares ranges of either problem in the same way. What differs is
-//! when it is over: a message's range must be hashed to its end, a header's only until a nonce
-//! meets the target.
+//! A pool splits, verifies and compares ranges of either problem in the same way. Only termination
+//! differs: a message's range must be hashed to its end, a header's only until a nonce meets the
+//! target.
 
 use core::ops::RangeInclusive;
 
@@ -15,7 +15,7 @@ use crate::kernel::{Kernel, Problem};
 pub enum Puzzle {
     /// A message of the CMU problem.
     Message(Message),
-    /// A Bitcoin header and the target that its bits name.
+    /// A Bitcoin header and the target that its bits encode.
     Header(Header, Target),
 }
 
@@ -24,7 +24,7 @@ impl Puzzle {
     ///
     /// # Errors
     ///
-    /// [`BadTarget`] if its bits mean no target.
+    /// [`BadTarget`] if its bits encode no valid target.
     pub fn header(header: Header) -> Result<Self, BadTarget> {
         Ok(Self::Header(header, header.target()?))
     }

@@ -89,12 +89,12 @@ pub(crate) const K: [u32; 64] = [
     0xc671_78f2,
 ];
 
-/// The small sigma of the words 15 back.
+/// The schedule's small sigma 0, applied to word `t - 15`.
 pub(crate) const fn small_sigma0(x: u32) -> u32 {
     x.rotate_right(7) ^ x.rotate_right(18) ^ (x >> 3)
 }
 
-/// The small sigma of the words 2 back.
+/// The schedule's small sigma 1, applied to word `t - 2`.
 pub(crate) const fn small_sigma1(x: u32) -> u32 {
     x.rotate_right(17) ^ x.rotate_right(19) ^ (x >> 10)
 }
@@ -123,7 +123,7 @@ const fn round(v: State, keyed: u32) -> State {
     ]
 }
 
-/// The first `count` rounds, of at most 16, without what follows them.
+/// Runs only the first `count` rounds, at most 16.
 pub(crate) fn first_rounds(state: State, block: &Block, count: usize) -> State {
     let keyed = block.iter().zip(K).take(count);
     keyed.fold(state, |v, (word, k)| round(v, word.wrapping_add(k)))
@@ -157,7 +157,7 @@ pub(crate) fn block(bytes: &[u8; 64]) -> Block {
     words
 }
 
-/// Takes the whole blocks at the front of `bytes`; returns the state and what is left.
+/// Absorbs the leading whole blocks of `bytes`; returns the state and the remainder.
 pub(crate) fn absorb(mut state: State, bytes: &[u8]) -> (State, &[u8]) {
     let (blocks, rest) = bytes.as_chunks::<64>();
     for bytes in blocks {

@@ -28,7 +28,7 @@ mod portable;
 #[cfg(target_arch = "x86_64")]
 mod sha_ni;
 
-/// A set of instructions to hash with.
+/// An instruction set for hashing.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Instructions {
     Portable,
@@ -38,7 +38,7 @@ pub(crate) enum Instructions {
 }
 
 impl Instructions {
-    /// Whether this CPU has them.
+    /// Whether this CPU supports them.
     #[cfg(target_arch = "x86_64")]
     pub(crate) fn are_here(self) -> bool {
         match self {
@@ -51,7 +51,7 @@ impl Instructions {
         }
     }
 
-    /// Whether this CPU has them.
+    /// Whether this CPU supports them.
     #[cfg(not(target_arch = "x86_64"))]
     pub(crate) fn are_here(self) -> bool {
         self == Self::Portable

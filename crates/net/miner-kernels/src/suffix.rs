@@ -1,9 +1,9 @@
-//! The last three digits of a nonce, ready to be put into a block.
+//! Lookup tables for the last three digits of a nonce, as block words.
 //!
-//! Counting in decimal costs more than it seems if every nonce is printed. Here the digits
-//! before the last three are printed once for a thousand nonces, and the last three come
-//! from a table with the words they make. They begin at any of the four bytes of a word, so
-//! there are four tables, and they can reach into the next word, so an entry has two halves.
+//! Formatting every nonce in decimal is expensive. Instead, the leading digits are formatted once
+//! per thousand nonces, and the last three come from a table. They can begin at any of a word's
+//! four bytes, so there are four tables, and can extend into the next word, so an entry has two
+//! halves.
 
 /// How many nonces share all digits but the last three.
 pub(crate) const RUN: usize = 1000;
@@ -13,9 +13,9 @@ pub(crate) const DIGITS: usize = 3;
 /// The words of all suffixes that begin at one byte of a word.
 #[derive(Debug)]
 pub(crate) struct Suffixes {
-    /// What goes into the word where the suffix begins.
+    /// The bits for the word in which the suffix begins.
     pub(crate) here: [u32; RUN],
-    /// What goes into the word after it.
+    /// The bits for the next word.
     pub(crate) next: [u32; RUN],
     /// Both, the first in the lower half.
     pub(crate) both: [u64; RUN],

@@ -1,4 +1,4 @@
-//! Bitcoin addresses: which output script each stands for.
+//! Decodes Bitcoin addresses into output scripts.
 //!
 //! Witness addresses use Bech32 (BIP 173) or, from witness version 1 on, Bech32m (BIP 350). Older
 //! ones use `Base58Check`.
@@ -6,13 +6,13 @@
 use miner_kernels::double_sha256;
 use thiserror::Error;
 
-/// What witness addresses begin with: main network, test networks, regtest.
+/// The human-readable parts of witness addresses: mainnet, test networks, regtest.
 const NETWORKS: [&str; 3] = ["bc", "tb", "bcrt"];
 const BASE_32: &[u8; 32] = b"qpzry9x8gf2tvdw0s3jn54khce6mua7l";
 const BASE_58: &[u8; 58] = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
 /// The longest witness address.
 const WITNESS_LENGTH_MAX: usize = 90;
-/// What the checksum comes to in version 0, and in later ones.
+/// The checksum constants for witness version 0, and for later versions.
 const BECH32: u32 = 1;
 const BECH32M: u32 = 0x2bc8_30a3;
 /// Digits of the checksum.
@@ -32,11 +32,11 @@ pub enum AddressError {
     Kind,
 }
 
-/// The output script (`scriptPubKey`) that an address of any network stands for.
+/// The output script (`scriptPubKey`) of an address of any network.
 ///
 /// # Errors
 ///
-/// [`AddressError`] says what is wrong with the text.
+/// [`AddressError`] if the address is invalid.
 pub fn script(address: &str) -> Result<Vec<u8>, AddressError> {
     let lower = address.to_ascii_lowercase();
     let network = lower.rsplit_once('1').map(|(network, _)| network);
@@ -81,7 +81,7 @@ impl ScriptKind {
     }
 }
 
-/// A witness version and its program.
+/// The script of a witness address: its version and program.
 fn witness_script(address: &str) -> Result<Vec<u8>, AddressError> {
     let (network, digits) = address.rsplit_once('1').ok_or(AddressError::Form)?;
     let value = |digit: u8| BASE_32.iter().position(|known| *known == digit);
@@ -114,7 +114,7 @@ fn witness_script(address: &str) -> Result<Vec<u8>, AddressError> {
     Ok([&[operation, length], &program[..]].concat())
 }
 
-/// The remainder of what is written, with the network before it, by the code's generator.
+/// The Bech32 checksum (`polymod`) of the human-readable part and the data.
 fn checksum(network: &str, values: &[u8]) -> u32 {
     const GENERATOR: [u32; 5] = [
         0x3b6a_57b2,
@@ -135,7 +135,7 @@ fn checksum(network: &str, values: &[u8]) -> u32 {
     })
 }
 
-/// Groups of five bits as bytes. What is left over must be less than a group, and zero.
+/// Converts 5-bit groups to bytes. The padding must be shorter than a group, and zero.
 fn bytes(groups: &[u8]) -> Option<Vec<u8>> {
     let (mut held, mut bits, mut bytes) = (0_u32, 0, Vec::new());
     for group in groups {
@@ -150,7 +150,7 @@ fn bytes(groups: &[u8]) -> Option<Vec<u8>> {
     (bits < 5 && held == 0).then_some(bytes)
 }
 
-/// The script of an address of before the witnesses: the hash of a key, or of a script.
+/// The script of a legacy address: P2PKH or P2SH.
 fn hash_script(address: &str) -> Result<Vec<u8>, AddressError> {
     // A version, 20 bytes of a hash, and 4 of the checksum: a number of 25 bytes.
     let mut number = [0_u8; 25];

@@ -1,4 +1,4 @@
-//! The search for the nonce of a Bitcoin header, on several threads.
+//! A multi-threaded search for the nonce of a Bitcoin header.
 
 use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;

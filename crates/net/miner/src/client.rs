@@ -92,8 +92,8 @@ pub struct Done {
 }
 
 impl Job {
-    /// What a header's answer is compared with. A server that knows only messages answers as if
-    /// the header were one.
+    /// The puzzle that verifies the result of a header job. A server that supports only messages
+    /// would hash the header as text.
     fn puzzle(&self) -> Result<Option<Puzzle>, AskError> {
         if self.problem == Problem::Cmu {
             return Ok(None);
@@ -158,8 +158,8 @@ fn progress(on_progress: &mut impl FnMut(Done)) -> impl FnMut(News) {
     }
 }
 
-/// Asks until there is an outcome. The connection is the caller's, who may stop this at any
-/// moment.
+/// Resubmits the job until there is an outcome. The caller owns the connection, and may cancel this
+/// at any time.
 async fn ask_again(
     job: &Job,
     mut on_news: impl FnMut(News),
@@ -207,7 +207,7 @@ async fn ask_again(
     }
 }
 
-/// Asks over one connection.
+/// Runs the job over one connection.
 async fn ask_once(
     job: &Job,
     client: &lsp::Client,

@@ -1,25 +1,24 @@
 //! The miner pool over LSP: a server, workers and clients.
 //!
-//! * [`Server`] drives `miner_core::Pool`: it turns messages into its inputs and its actions
-//!   into messages, checks samples with its own kernel, and keeps jobs in a
-//!   [`kv::store::Store`].
-//! * [`worker::run_until`] hashes what the server hands out, on several threads.
+//! * [`Server`] drives `miner_core::Pool`: it turns messages into its inputs and its actions into
+//!   messages, runs spot checks with its own kernel, and persists jobs in a [`kv::store::Store`].
+//! * [`worker::run_until`] hashes the ranges that the server assigns, on several threads.
 //! * [`client::ask_until`] submits one job and waits for its result.
-//! * [`block::search`] looks for the nonce of a Bitcoin header, on several threads, without
-//!   a pool.
-//! * [`stratum::serve`] hands block templates to stock miners over Stratum v1.
+//! * [`block::search`] searches for the nonce of a Bitcoin header, on several threads, without a
+//!   pool.
+//! * [`stratum::serve`] serves block templates to stock miners over Stratum v1.
 //! * [`address::script`] converts a Bitcoin address to its output script.
-//! * [`template::Template`] makes such headers, and whole blocks, of what a Bitcoin node
-//!   answers to `getblocktemplate`.
+//! * [`template::Template`] builds headers and whole blocks from a Bitcoin node's reply to
+//!   `getblocktemplate`.
 //!
-//! An original client or miner of the course works with our server, and ours with an
-//! original server: see `miner_core::Message`.
+//! The course's original clients and miners work with this server, and these clients and workers
+//! with an original server: see `miner_core::Message`.
 //!
 //! # Trade-offs
 //!
-//! The server's state machine is one task. What it may wait for is done elsewhere: a peer
-//! whose queue is full is disconnected rather than waited for, records are written by a task
-//! that always writes the newest, and checks run on blocking threads.
+//! The server's state machine is one task, and anything that could block it runs elsewhere: a peer
+//! whose queue is full is disconnected, a separate task writes the newest record of each job, and
+//! checks run on blocking threads.
 
 pub mod address;
 pub mod block;
@@ -40,10 +39,10 @@ use tracing::debug;
 
 pub use server::{ServeError, Server, ServerConfig};
 
-/// How long an end that was asked to stop says goodbye.
+/// The timeout for a graceful close at shutdown.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// Tells the other end that this one goes, so that it need not find out by silence.
+/// Closes the connection gracefully, so that the peer need not wait for a timeout.
 pub(crate) async fn leave(client: &lsp::Client) {
     match tokio::time::timeout(GOODBYE, client.close()).await {
         Ok(Ok(())) => {}
@@ -52,7 +51,7 @@ pub(crate) async fn leave(client: &lsp::Client) {
     }
 }
 
-/// Bytes of a message that every peer takes: the payload that the original asks for.
+/// The payload size that every peer accepts, as the original specifies.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 1_000;
 
 /// Bytes of the longest request that a worker may be sent for a message.

@@ -4,7 +4,7 @@ use miner_core::Pool;
 use monitor::{Exposition, Refusal, Reply, Service};
 use tokio::sync::{mpsc, oneshot};
 
-/// Requests for metrics that may wait for the server's task.
+/// The limit on metrics requests queued for the server's task.
 pub(crate) const SCRAPES_MAX: usize = 8;
 
 /// A request for the metrics.

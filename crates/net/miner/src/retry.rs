@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use stdx::Backoff;
 
-/// The first pause, and the longest; each is twice the one before.
+/// The initial and the maximum backoff. It doubles after each attempt.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// A connection that lasted this long was a good one: what comes after it is a new loss.
+/// A connection that lasted this long resets the backoff and the deadline.
 const GOOD: Duration = Duration::from_secs(10);
 
 /// The reconnection attempts of a client or worker.
@@ -29,8 +29,8 @@ impl Retry {
         }
     }
 
-    /// A connection that lasted so long was lost. One that a server ends at once is no sign that
-    /// it is back.
+    /// Records the loss of a connection that lasted for `lasted`. One that the server closes
+    /// immediately does not count as a recovery.
     pub(crate) fn on_lost(&mut self, lasted: Duration) {
         if lasted >= GOOD {
             self.lost = None;
@@ -38,7 +38,7 @@ impl Retry {
         }
     }
 
-    /// How long to wait before the next try; nothing when it is time to give up.
+    /// The delay before the next attempt; `None` once the deadline has passed.
     pub(crate) fn next(&mut self) -> Option<Duration> {
         let lost = *self.lost.get_or_insert_with(Instant::now);
         if lost.elapsed() >= self.timeout {

@@ -1,8 +1,8 @@
-//! Writes jobs to the store, the newest record of each.
+//! Persists the newest record of each job.
 //!
-//! A record that is replaced before it was written is never written: progress costs one
-//! write at a time, however often it is reported. The records of a batch are written at the
-//! same time, up to a bound, so that the store makes them durable together.
+//! Updates are coalesced: a record that is replaced before it is written is skipped, so a job has
+//! at most one write in flight. The records of a batch are written concurrently, up to a bound, so
+//! that the store can group-commit them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,26 +13,26 @@ use stdx::Instant;
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
-/// Where jobs are in the store.
+/// The key prefix of job records.
 const PREFIX: &str = "miner/job/";
 
 /// The limit on records in flight to the store.
 const WRITES_MAX: usize = 64;
 
-/// How long to wait before writing what could not be written.
+/// The delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How often the last records are written again before they are given up.
+/// The limit on retries of the last records at shutdown.
 const LAST_TRIES: usize = 3;
 
-/// What to write under a key; nothing to delete it.
+/// The value to write for each key; `None` deletes it.
 type Batch = BTreeMap<String, Option<Vec<u8>>>;
 
 /// Writes records to the store.
 #[derive(Debug)]
 pub(crate) struct Saver {
     store: Option<Store>,
-    /// What waits. Bounded by the number of jobs in the pool and of those it forgot since.
+    /// The pending writes. Bounded by the number of jobs in the pool plus those removed since.
     waiting: Batch,
     /// At most one batch is being written.
     writing: JoinSet<Batch>,
@@ -47,7 +47,7 @@ impl Saver {
         }
     }
 
-    /// Gives the pool the jobs that were saved.
+    /// Restores the saved jobs into the pool.
     pub(crate) async fn load(&self, now: Instant, pool: &mut Pool) -> Result<(), StoreError> {
         let Some(store) = &self.store else {
             return Ok(());
@@ -95,7 +95,7 @@ impl Saver {
         }
     }
 
-    /// Waits until a batch is written, for ever if there is none.
+    /// Waits until the current batch is written. Never returns if there is none.
     pub(crate) async fn step(&mut self) {
         if self.writing.is_empty() {
             core::future::pending::<()>().await;
@@ -104,7 +104,7 @@ impl Saver {
         self.start();
     }
 
-    /// Waits for the batch that is being written; what failed waits again.
+    /// Waits for the current batch, and requeues its failed writes.
     async fn finish(&mut self) {
         match self.writing.join_next().await {
             None => {}
@@ -117,7 +117,7 @@ impl Saver {
         }
     }
 
-    /// Writes what waits, and closes the store. Returns how many records were given up.
+    /// Flushes the pending writes, and closes the store. Returns the number of records not saved.
     pub(crate) async fn close(mut self) -> Result<usize, StoreError> {
         for _ in 0..=LAST_TRIES {
             self.start();
@@ -158,7 +158,7 @@ async fn write(store: Store, batch: Batch) -> Batch {
     failed
 }
 
-/// Writes one record, or gives it back.
+/// Writes one record, and returns it on failure.
 async fn write_one(
     store: Store,
     key: String,

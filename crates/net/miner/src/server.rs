@@ -62,7 +62,7 @@ pub enum ServeError {
     Socket(#[from] lsp::ServerClosed),
 }
 
-/// What a connection turned out to be.
+/// The role of a connection's peer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Role {
     Worker,
@@ -107,7 +107,7 @@ impl Server {
         })
     }
 
-    /// Where it listens.
+    /// The listen address.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.lsp.local_addr()
@@ -235,7 +235,7 @@ impl Server {
         }
     }
 
-    /// Takes a job, or says why not.
+    /// Submits a job, or refuses it with a reason.
     fn on_request(
         &mut self,
         conn: ConnId,
@@ -272,14 +272,15 @@ impl Server {
         Ok(())
     }
 
-    /// Closes a connection whose other end does what it must not, or asks for what it can't have.
+    /// Disconnects a peer that violated the protocol or made an unacceptable request.
     async fn turn_away(&mut self, conn: ConnId, why: String) {
         warn!(connection = %conn, why, "connection rejected");
         self.refuse(conn, why).await;
         self.on_lost(conn);
     }
 
-    /// Closes a connection, and tells an end of ours why: what is written before is delivered.
+    /// Closes a connection, after sending a Kontiki peer the reason. Queued messages are still
+    /// delivered.
     async fn refuse(&self, conn: ConnId, why: String) {
         let version = self.lsp.stats(conn).and_then(|stats| stats.version);
         if version == Some(Version::V2) {
@@ -312,7 +313,7 @@ impl Server {
         }
     }
 
-    /// Does what the pool asks for.
+    /// Performs the pool's actions.
     async fn obey(&mut self) {
         while let Some(action) = self.pool.poll_action() {
             match action {
@@ -376,8 +377,8 @@ impl Server {
         }
     }
 
-    /// Sends a message, or gives a peer up that doesn't take what it was sent before: the
-    /// others must not wait for it.
+    /// Sends a message, or disconnects a peer whose send queue is full, so that it cannot block
+    /// others.
     async fn send(&mut self, conn: ConnId, bytes: Vec<u8>) {
         match self.try_write(conn, bytes).await {
             Some(Ok(())) => {}
@@ -390,7 +391,7 @@ impl Server {
         }
     }
 
-    /// Queues a message, or returns nothing where that would have to wait.
+    /// Queues a message; `None` if that would block.
     async fn try_write(&self, conn: ConnId, bytes: Vec<u8>) -> Option<Result<(), WriteError>> {
         tokio::select! {
             biased;

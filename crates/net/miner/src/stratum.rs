@@ -19,7 +19,7 @@ use tracing::{debug, info, warn};
 
 use crate::template::Template;
 
-/// Connected miners. Further connections are closed at once.
+/// The limit on connected miners. Further connections are closed at once.
 const MINERS_MAX: usize = 1_000;
 /// A miner that does not read for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,10 +1,9 @@
-//! Blocks from templates: what `getblocktemplate` answers (BIP 22 and 23) becomes a header to
-//! mine, and a solved header becomes a block to submit.
+//! Block templates: builds a header to mine from a `getblocktemplate` reply (BIP 22 and 23), and a
+//! block to submit from a solved header.
 //!
-//! A template names the transactions and what may be paid out. What is missing is the coinbase,
-//! the transaction that pays it. Its input is free to hold anything after the block's height
-//! (BIP 34): an extra nonce there changes the Merkle root, and with it gives the header
-//! another 2^32 nonces.
+//! A template lists the transactions and the reward, but lacks the coinbase, the transaction that
+//! pays it. The coinbase's input may hold anything after the block's height (BIP 34): an extra
+//! nonce there changes the Merkle root, which gives the header another 2^32 nonces.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +13,16 @@ use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;
 
-/// The longest script in a coinbase's input; the consensus rules say so.
+/// The consensus limit on the coinbase's input script.
 const COINBASE_SCRIPT_BYTES_MAX: usize = 100;
-/// The longest script that one length byte announces; no common one comes near.
+/// The longest script with a one-byte length prefix; common scripts are far shorter.
 const PAY_SCRIPT_BYTES_MAX: usize = 252;
-/// What the witness of a coinbase holds, and the commitment is hashed with (BIP 141).
+/// The witness reserved value: the coinbase's witness, which the commitment includes (BIP 141).
 const WITNESS_RESERVED: [u8; 32] = [0; 32];
-/// The rules of a template that a client must know to use it (BIP 9) and that this one follows.
+/// The mandatory template rules (BIP 9) that this client supports.
 const RULES: [&str; 1] = ["segwit"];
-/// The beginning of the output script that commits to all witnesses: `OP_RETURN`, 36 bytes,
-/// and the mark of BIP 141.
+/// The prefix of the witness commitment's output script: `OP_RETURN`, a 36-byte push, and the
+/// header of BIP 141.
 const COMMITMENT: [u8; 6] = [0x6a, 0x24, 0xaa, 0x21, 0xa9, 0xed];
 
 /// An unusable block template.
@@ -48,7 +47,7 @@ pub enum TemplateError {
     /// The witness commitment differs from the node's.
     #[error("the transactions are not those of default_witness_commitment")]
     Commitment,
-    /// The block would have to follow a rule that this miner doesn't know.
+    /// The template requires a rule that this miner does not support.
     #[error("the template needs a miner that knows the rule {0}, which this one does not")]
     Rule(String),
     /// The template has a coinbase of its own.
@@ -76,17 +75,17 @@ struct Fields {
     height: u32,
     default_witness_commitment: Option<String>,
     signet_challenge: Option<String>,
-    /// What a block must follow.
+    /// The active consensus rules.
     #[serde(default)]
     rules: Vec<String>,
-    /// What it may have to follow soon, with the bit that says so.
+    /// The pending soft forks, with their version bits.
     #[serde(default)]
     vbavailable: BTreeMap<String, Value>,
     workid: Option<String>,
 }
 
 impl Fields {
-    /// A rule that only a client may ignore that knows it: those are marked with `!`.
+    /// A mandatory rule (marked with `!`) that this client does not support, if any.
     fn unknown_rule(&self) -> Option<&str> {
         let rules = self.rules.iter().chain(self.vbavailable.keys());
         let mut needed = rules.filter_map(|rule| rule.strip_prefix('!'));
@@ -97,7 +96,7 @@ impl Fields {
 #[derive(Debug, Deserialize)]
 struct Transaction {
     data: String,
-    /// Absent where it is the same as the hash: without witnesses.
+    /// Absent if it equals the hash, that is, without witnesses.
     txid: Option<String>,
     /// The hash with the witnesses.
     hash: String,
@@ -106,7 +105,7 @@ struct Transaction {
 /// A block template, with the output script that its coinbase pays.
 #[derive(Clone, Debug)]
 pub struct Template {
-    /// The header's fields up to the Merkle root, and those behind it without the nonce.
+    /// The header's fields before the Merkle root, and those after it except the nonce.
     version: [u8; 4],
     previous: [u8; 32],
     time: u32,
@@ -118,7 +117,7 @@ pub struct Template {
     /// Value and script of each output.
     outputs: Vec<(u64, Vec<u8>)>,
     has_witnesses: bool,
-    /// The Merkle tree's nodes beside the way from the coinbase to the root.
+    /// The coinbase's Merkle branch.
     branch: Vec<[u8; 32]>,
     /// The transactions as they are in the block, after the coinbase.
     transactions: Vec<Vec<u8>>,
@@ -221,7 +220,7 @@ impl Template {
         Some(serde_json::json!({ "workid": id }).to_string())
     }
 
-    /// The header whose nonce is to be found; another one for each extra nonce.
+    /// The header to mine for an extra nonce.
     #[must_use]
     pub fn header(&self, extra_nonce: u64) -> Header {
         let coinbase = double_sha256(&self.coinbase(extra_nonce, Form::Bare));
@@ -254,7 +253,7 @@ impl Template {
         }
     }
 
-    /// The block of a solved header, as `submitblock` takes it in hexadecimal digits.
+    /// Serializes the block of a solved header. `submitblock` takes it in hexadecimal.
     #[must_use]
     pub fn block(&self, header: Header, extra_nonce: u64) -> Vec<u8> {
         let form = if self.has_witnesses {
@@ -298,8 +297,8 @@ impl Template {
         bytes
     }
 
-    /// The block's height as a script pushes it (BIP 34), the extra nonce, and what the
-    /// node wants there.
+    /// The coinbase's input script: the block height (BIP 34), the extra nonce, and the node's
+    /// auxiliary data.
     fn coinbase_script(&self, extra_nonce: u64) -> Vec<u8> {
         // As few bytes as hold the number and, in the highest bit, its sign.
         let mut number = self.height.to_le_bytes().to_vec();
@@ -324,7 +323,7 @@ impl Template {
     }
 }
 
-/// How a transaction is written: ids are hashes of the bare form.
+/// A transaction's serialization. Transaction ids are hashes of the form without witnesses.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Form {
     Bare,
@@ -341,8 +340,8 @@ fn commitment(witnesses: &[[u8; 32]]) -> Vec<u8> {
     script
 }
 
-/// The nodes beside the way from the first leaf of a Merkle tree to its root; `leaves` are
-/// the others. Where a row has an odd number, its last node is its own neighbour.
+/// The Merkle branch of the first leaf; `leaves` are the others. On a level with an odd number of
+/// nodes, the last is paired with itself.
 fn branch(mut leaves: Vec<[u8; 32]>) -> Vec<[u8; 32]> {
     let mut branch = Vec::new();
     while !leaves.is_empty() {
@@ -362,7 +361,7 @@ fn parent(left: &[u8; 32], right: &[u8; 32]) -> [u8; 32] {
     double_sha256(&both)
 }
 
-/// A number of things that follow: one byte, or a mark and two, four or eight.
+/// Appends a `CompactSize` count: one byte, or a marker followed by two, four or eight.
 fn push_count(bytes: &mut Vec<u8>, count: u64) {
     let all = count.to_le_bytes();
     let (mark, length) = match count {
@@ -375,7 +374,7 @@ fn push_count(bytes: &mut Vec<u8>, count: u64) {
     bytes.extend(&all[..length]);
 }
 
-/// A hash as people write it: the last byte first.
+/// Parses a hash in display order: the last byte first.
 fn hash(text: &str) -> Option<[u8; 32]> {
     let mut bytes: [u8; 32] = unhex(text)?.try_into().ok()?;
     bytes.reverse();
@@ -426,7 +425,7 @@ mod tests {
         assert_eq!(root, hash(known).unwrap());
     }
 
-    /// The examples of BIP 34 and the edges of a script's numbers.
+    /// The examples of BIP 34, and the boundary cases of script numbers.
     #[test]
     fn heights_are_pushed_as_scripts_push_numbers() {
         for (height, push) in [
@@ -462,7 +461,7 @@ mod tests {
         );
     }
 
-    /// BIP 9: a rule with the mark `!` changes what a block must look like.
+    /// BIP 9: a rule marked with `!` changes the block's structure.
     #[test]
     fn a_rule_that_must_be_known_and_is_not_is_refused() {
         let parse = |more: &str| {

@@ -23,7 +23,7 @@ pub struct WorkerConfig {
     pub server: SocketAddr,
     /// The transport's configuration.
     pub lsp: lsp::Config,
-    /// How many threads hash.
+    /// The number of hashing threads.
     pub threads: NonZeroUsize,
     /// The hashing kernel; by default the fastest.
     pub kernel: Option<Kernel>,
@@ -112,8 +112,8 @@ pub async fn stay_until(
     Ok(())
 }
 
-/// Works over one connection after the other. The latest is the caller's, who may stop this at any
-/// moment.
+/// Works and reconnects in a loop. The caller owns the current connection, and may cancel this at
+/// any time.
 async fn stay(
     config: &WorkerConfig,
     reconnect_for: Duration,
@@ -188,7 +188,7 @@ async fn work(
     Ok(Ended::Lost)
 }
 
-/// The kernel, and how many nonces all threads do with it per second.
+/// Selects the kernel, and returns its total hash rate over all threads.
 fn choose(config: &WorkerConfig) -> (Kernel, f64) {
     let speeds = Kernel::measure(Problem::Cmu, Duration::from_millis(25));
     let chosen = match config.kernel {
@@ -226,7 +226,7 @@ fn on_message(hashers: &Hashers, message: Result<Message, DecodeError>) {
     }
 }
 
-/// What is to be hashed; nothing if the data is no header where it should be one.
+/// The puzzle to hash; `None` if the data should be a header but is not.
 fn puzzle(problem: Problem, data: &str) -> Option<Puzzle> {
     match problem {
         Problem::Cmu => Some(Puzzle::Message(Text::new(data.as_bytes()))),

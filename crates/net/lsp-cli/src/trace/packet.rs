@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use lsp_core::{Message, SeqNum, wire};
 
-/// Messages that are remembered of each direction: more than any window.
+/// The limit on remembered messages per direction: larger than any window.
 const REMEMBERED_MAX: usize = 1 << 17;
-/// Bytes of a payload that are shown.
+/// The number of payload bytes shown.
 const SHOWN_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -31,17 +31,17 @@ impl Direction {
     }
 }
 
-/// A packet in words.
+/// A packet's description.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Described {
     pub(super) text: String,
     pub(super) is_heartbeat: bool,
 }
 
-/// What passed between one client and the server.
+/// The traffic history between one client and the server.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// Data by number, one map a direction.
+    /// Data messages by sequence number, one map per direction.
     data: [BTreeMap<SeqNum, Sent>; 2],
 }
 
@@ -88,7 +88,7 @@ impl Seen {
         }
     }
 
-    /// What is notable about a message.
+    /// Describes a message's anomalies.
     fn note(&mut self, now: Instant, direction: Direction, message: &Message) -> String {
         match message {
             Message::Data { seq, .. } => self.note_data(now, direction, *seq),
@@ -145,8 +145,8 @@ impl Seen {
     }
 }
 
-/// The outer form of a packet of version 2; what is within is encrypted. The id is the one
-/// that the receiver chose for the connection.
+/// Describes the header of a version 2 packet; its contents are encrypted. The connection id is the
+/// one that the receiver chose.
 fn describe_v2(datagram: &[u8]) -> String {
     let length = datagram.len();
     let id = datagram.get(1..).and_then(|rest| rest.first_chunk());

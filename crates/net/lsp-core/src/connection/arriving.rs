@@ -13,8 +13,8 @@ use crate::receive_window::Arrival;
 use crate::state::{Phase, Trigger};
 
 impl Connection {
-    /// Notes the length of a datagram from the peer's address, whatever it held. Call it
-    /// before [`on_message`](Self::on_message).
+    /// Counts the bytes of a datagram from the peer's address, valid or not. Call it before
+    /// [`on_message`](Self::on_message).
     // spec: LSP-8.3
     pub const fn on_received_bytes(&mut self, bytes: usize) {
         self.allowance.on_received(bytes);
@@ -39,9 +39,10 @@ impl Connection {
         }
     }
 
-    /// A Connect again: our acknowledgement was lost. One with another initial number is
-    /// from a new process on the same port; it must wait until this connection is lost,
-    /// or a forger could end it.
+    /// Handles a repeated Connect: our acknowledgement was lost.
+    ///
+    /// One with a different initial number is from a new process on the same port. It must wait
+    /// until this connection is lost, or a forged Connect could end it.
     // spec: LSP-3.5
     fn on_connect(&mut self, isn: SeqNum) {
         if self.side == Side::Client || isn != self.isn {
@@ -78,7 +79,7 @@ impl Connection {
         self.shift(Trigger::Acknowledged);
     }
 
-    /// Whether a message is of this connection; if so, the peer lives.
+    /// Whether a message belongs to this connection. If so, it counts as a sign of liveness.
     fn hears(&mut self, id: ConnId) -> bool {
         if id != self.id || self.phase == Phase::Connecting {
             self.stats.strays += 1;
@@ -144,7 +145,7 @@ impl Connection {
         self.after_acks(now);
     }
 
-    /// An Ack that tells nothing new: if the message was sent, it was sent too often.
+    /// Handles a duplicate Ack. If the message was sent, it had a spurious retransmission.
     fn on_ack_again(&mut self, seq: SeqNum) {
         let (first, span) = self.send.span();
         let was_sent = seq < first.plus(span as u64);
@@ -173,7 +174,7 @@ impl Connection {
         self.after_acks(now);
     }
 
-    /// What news of deliveries brings about.
+    /// Runs loss detection and unblocks the writer after new acknowledgements.
     fn after_acks(&mut self, now: Instant) {
         self.doubt = None;
         if let Some(recovery) = &mut self.recovery {

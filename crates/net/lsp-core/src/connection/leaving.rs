@@ -29,7 +29,7 @@ impl Connection {
         self.poll_data(now).or_else(|| self.poll_heartbeat())
     }
 
-    /// What goes before data.
+    /// The next control message, which takes priority over data.
     fn urgent(&self) -> Option<Message> {
         if self.due.connect {
             return Some(Message::Connect {
@@ -111,7 +111,7 @@ impl Connection {
         Some(message)
     }
 
-    /// When the pacer lets the next message go, if there is one and only it is in the way.
+    /// When the pacer releases the next message, if there is one and nothing else blocks it.
     pub(super) fn paced_until(&self, recovery: &Recovery, now: Instant) -> Option<Instant> {
         let (window, unacked) = (self.config.window_size, self.config.max_unacked_messages);
         let candidate = self.send.candidate(window, unacked)?;

@@ -1,7 +1,7 @@
-//! The application's calls.
+//! The application's calls: write, read and close.
 //!
-//! An error changes nothing. `write` never waits: when the queue is full it says so, and
-//! [`Event::Writable`](crate::Event::Writable) says when to try again.
+//! An error changes nothing. `write` never blocks: it fails when the queue is full, and
+//! [`Event::Writable`](crate::Event::Writable) signals when to retry.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -18,7 +18,7 @@ pub enum WriteError {
     /// The application closed the connection.
     #[error("connection is closed")]
     Closed,
-    /// The peer was silent for too long.
+    /// The peer timed out.
     #[error("connection was lost")]
     Lost,
     /// The send queue is full.
@@ -43,7 +43,7 @@ pub enum ReadError {
     /// The application closed the connection.
     #[error("connection is closed")]
     Closed,
-    /// The peer was silent for too long, and everything that it sent was read.
+    /// The peer timed out, and all its messages were read.
     #[error("connection was lost")]
     Lost,
     /// There is no such connection.
@@ -51,7 +51,7 @@ pub enum ReadError {
     Unknown,
 }
 
-/// Why a connection can't be closed.
+/// An error from closing a connection.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum CloseError {
     /// It is closed, or closing, or lost.
@@ -94,8 +94,8 @@ impl Connection {
     ///
     /// # Errors
     ///
-    /// [`ReadError`] when there never will be one: after `close` at once, after a loss
-    /// when everything was read.
+    /// [`ReadError`] if no more can arrive: immediately after `close`, and after a lost connection
+    /// once all received messages are read.
     // spec: LSP-7.3 LSP-8.2
     pub fn read(&mut self) -> Result<Option<Bytes>, ReadError> {
         if matches!(self.phase, Phase::Draining | Phase::Closed) {
@@ -113,12 +113,11 @@ impl Connection {
         Ok(payload)
     }
 
-    /// Closes the connection: nothing can be read or written any more, and it ends when
-    /// all that was written is acknowledged, or the peer is lost. One that isn't open yet
-    /// ends at once.
+    /// Closes the connection for reads and writes. It ends when all written messages are
+    /// acknowledged, or the peer is lost. A connection that is not open yet ends immediately.
     ///
-    /// Until it ends, the peer's data is still acknowledged, though not read: two ends that close
-    /// at once would otherwise wait for each other.
+    /// Until it ends, the peer's data is acknowledged and discarded: otherwise two ends that close
+    /// simultaneously would wait for each other.
     ///
     /// # Errors
     ///

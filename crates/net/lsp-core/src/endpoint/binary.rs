@@ -18,30 +18,30 @@ use crate::v2::crypto;
 use crate::v2::packet::{self, Offer, Packet, PathId};
 use crate::v2::state::State;
 
-/// Answers to unverified peers that wait to be sent; one more is dropped.
+/// The limit on queued stateless replies. Further ones are dropped.
 const STATELESS_MAX: usize = 64;
-/// Resets in one second.
+/// The limit on stateless resets per second.
 const RESETS_MAX: u32 = 200;
 
-/// What an endpoint has of version 2 besides its connections.
+/// An endpoint's version 2 state, apart from its connections.
 #[derive(Debug)]
 pub(super) struct Binary {
-    /// Whether resets are ours to send: a server's path ids have proofs.
+    /// Whether this is a server. Only its path ids have reset tokens, so only it sends resets.
     serves: bool,
     secret: SecretKey,
     reset_key: [u8; KEY_BYTES],
     oven: Oven,
     random: Random,
-    /// By what we call them.
+    /// Connections by local path id.
     paths: BTreeMap<PathId, Handle>,
-    /// Servers' connections by the Connect that they came from.
+    /// Server connections by the address and path id of their Connect.
     offers: BTreeMap<(SocketAddr, PathId), Handle>,
-    /// Where each server's connection stands in `offers`.
+    /// Each server connection's key in `offers`.
     origins: BTreeMap<Handle, (SocketAddr, PathId)>,
     stateless: VecDeque<(SocketAddr, Vec<u8>)>,
-    /// The second that resets are counted in, and how many there were.
+    /// The start of the current rate-limit second, and the resets sent in it.
     resets: (Instant, u32),
-    /// Where packets are decrypted.
+    /// The decryption buffer.
     plain: Vec<u8>,
 }
 
@@ -69,7 +69,7 @@ impl Binary {
         self.secret.public()
     }
 
-    /// Appends an answer to an unverified peer.
+    /// Appends the next stateless reply.
     pub(super) fn poll_stateless(&mut self, buffer: &mut Vec<u8>) -> Option<SocketAddr> {
         let (to, bytes) = self.stateless.pop_front()?;
         buffer.extend_from_slice(&bytes);
@@ -82,7 +82,7 @@ impl Binary {
         }
     }
 
-    /// Forgets the routes of a connection.
+    /// Removes a connection's routes.
     pub(super) fn forget(&mut self, link: &Link) {
         let Link::V2(connection) = link else {
             return;
@@ -115,15 +115,14 @@ impl Endpoint {
         Link::V2(Box::new(connection))
     }
 
-    /// Whether a Connect's payload is an offer that we take.
+    /// Whether a Connect's payload is an acceptable version 2 offer.
     // spec: LSP2-1.2 LSP2-1.3
     pub(super) fn takes(&self, offer: &[u8]) -> bool {
         self.binary.serves && self.config.protocol != Protocol::V1 && Offer::decode(offer).is_some()
     }
 
-    /// Takes a Connect with an offer: a new connection, an answer again, or a demand for
-    /// proof. An offer takes 68 bytes or more, and no answer more than 170: less than three
-    /// times as much.
+    /// Handles a Connect with an offer: accepts it, repeats the Accept, or sends a Retry. An offer
+    /// has at least 68 bytes and a reply at most 170, so amplification stays below three.
     // spec: LSP2-3.3 LSP2-3.7 LSP2-8.3
     pub(super) fn on_offer(&mut self, now: Instant, from: SocketAddr, isn: SeqNum, offer: &[u8]) {
         let Some(offer) = Offer::decode(offer) else {
@@ -183,7 +182,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether a client must show that it receives before we keep anything of it.
+    /// Whether a client's address must be validated before any state is allocated for it.
     fn demands_proof(&self) -> bool {
         match self.config.validation {
             Validation::Always => true,
@@ -200,7 +199,7 @@ impl Endpoint {
         self.binary.answer(to, bytes);
     }
 
-    /// Takes a datagram of version 2.
+    /// Handles a version 2 datagram.
     // spec: LSP2-2.2
     pub(super) fn on_binary(&mut self, now: Instant, from: SocketAddr, datagram: &[u8]) {
         let Some(packet) = packet::decode(datagram) else {
@@ -260,8 +259,8 @@ impl Endpoint {
         self.settle(now, handle);
     }
 
-    /// Tells a peer that we don't know the connection that it means. Shorter than what it
-    /// answers, so that two ends can't keep each other busy.
+    /// Sends a stateless reset for an unknown connection. It is shorter than the packet that
+    /// triggered it, which prevents reset loops.
     // spec: LSP2-7.4
     fn reset(&mut self, now: Instant, to: SocketAddr, about: PathId) {
         if !self.binary.serves {
@@ -282,7 +281,7 @@ impl Endpoint {
         self.binary.answer(to, bytes);
     }
 
-    /// Takes a message of version 1 from a server that was offered version 2.
+    /// Handles a version 1 message from a server that was offered version 2.
     // spec: LSP2-1.4
     pub(super) fn on_answer_of_v1(&mut self, now: Instant, handle: Handle, message: Message) {
         let config = self.config.clone();
@@ -311,8 +310,8 @@ impl Endpoint {
         }
     }
 
-    /// Our own address may have changed: each connection tells its server, so that the
-    /// server follows at once instead of with the next message or heartbeat.
+    /// Notifies each connection's server that the local address may have changed, so that it
+    /// migrates immediately instead of on the next message or heartbeat.
     // spec: LSP2-7.3
     pub fn on_rebound(&mut self, now: Instant) {
         let handles: Vec<Handle> = self.connections.keys().copied().collect();
@@ -327,7 +326,7 @@ impl Endpoint {
         }
     }
 
-    /// Takes note of where a connection's peer is now.
+    /// Updates the recorded peer address after a migration.
     pub(super) fn follow(&mut self, handle: Handle) {
         let Some(entry) = self.connections.get_mut(&handle) else {
             return;

@@ -13,7 +13,7 @@ use crate::v2;
 use crate::v2::state::State;
 use crate::wire::{self, DecodeError};
 
-/// Datagrams of one connection in a row.
+/// The limit on consecutive datagrams from one connection.
 const TURN_V1: u32 = 1;
 const TURN_V2: u32 = 16;
 
@@ -67,7 +67,7 @@ impl Link {
         }
     }
 
-    /// Appends the next datagram; where it goes.
+    /// Appends the next datagram, and returns its destination.
     pub(super) fn poll_transmit(
         &mut self,
         now: Instant,
@@ -113,7 +113,7 @@ impl Link {
         }
     }
 
-    /// Whether the application knows of it.
+    /// Whether it has been reported to the application.
     pub(super) fn is_announced(&self) -> bool {
         match self {
             Self::V1(_) => true,
@@ -128,7 +128,7 @@ impl Link {
         }
     }
 
-    /// Whether it is of a client that has proved nothing.
+    /// Whether its client is not validated yet.
     pub(super) fn is_unproven(&self) -> bool {
         match self {
             Self::V1(connection) => {

@@ -1,4 +1,4 @@
-//! The application's calls.
+//! The application's calls: connect, write, read, close and shut down.
 
 use std::net::SocketAddr;
 

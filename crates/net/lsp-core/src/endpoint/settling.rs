@@ -10,7 +10,7 @@ use crate::endpoint::{Endpoint, Handle};
 use crate::state::Phase;
 
 impl Endpoint {
-    /// Gives a connection a turn to send.
+    /// Adds a connection to the round-robin send queue.
     pub(super) fn enqueue(&mut self, handle: Handle) {
         if let Some(entry) = self.connections.get_mut(&handle)
             && !entry.queued
@@ -21,8 +21,8 @@ impl Endpoint {
         }
     }
 
-    /// After anything happened to a connection: collects its events, keeps its timer and
-    /// the sums, and removes it if it is closed.
+    /// Runs after every input to a connection: collects its events, updates its timer and the
+    /// totals, and removes it if it is closed.
     pub(super) fn settle(&mut self, now: Instant, handle: Handle) {
         let Some(entry) = self.connections.get_mut(&handle) else {
             return;
@@ -59,7 +59,7 @@ impl Endpoint {
         }
     }
 
-    /// Keeps the sums over all connections.
+    /// Updates the totals over all connections.
     pub(super) fn recount(&mut self, handle: Handle) {
         let Some(entry) = self.connections.get_mut(&handle) else {
             return;
@@ -72,7 +72,7 @@ impl Endpoint {
         entry.unproven = unproven;
     }
 
-    /// Frees the address of a connection that is over, so that it may connect again.
+    /// Frees the address of an ended connection, so that the peer can reconnect.
     fn unroute(&mut self, handle: Handle) {
         if let Some(entry) = self.connections.get(&handle)
             && self.routes.get(&entry.remote) == Some(&handle)

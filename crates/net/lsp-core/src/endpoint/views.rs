@@ -98,7 +98,7 @@ impl Endpoint {
         }
     }
 
-    /// Our identity in version 2: what a client pins.
+    /// This endpoint's version 2 public key, which clients pin.
     #[must_use]
     pub fn public_key(&self) -> PublicKey {
         self.binary.public_key()
@@ -132,7 +132,7 @@ impl Endpoint {
         self.connections.is_empty()
     }
 
-    /// Bytes that were received and wait to be read, of all connections.
+    /// The received, unread bytes of all connections.
     #[must_use]
     pub const fn held_bytes(&self) -> usize {
         self.held_bytes

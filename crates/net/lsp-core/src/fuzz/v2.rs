@@ -1,4 +1,4 @@
-//! Version 2 under hostile bytes: raw ones, and ones under the right keys.
+//! Fuzz targets for version 2: arbitrary bytes, both raw and encrypted with valid keys.
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -51,7 +51,7 @@ pub fn codec_v2(bytes: &[u8]) {
     }
 }
 
-/// A client that knows the keys and writes what it likes.
+/// An authenticated client that sends arbitrary frames.
 struct Rogue {
     sealer: Sealer,
     path: PathId,
@@ -59,7 +59,7 @@ struct Rogue {
 }
 
 impl Rogue {
-    /// Shakes hands with a server.
+    /// Completes the handshake with a server.
     fn connect(server: &mut Endpoint, now: Instant, from: SocketAddr, draw: u8) -> Option<Self> {
         let client = PathId::from(draw);
         let isn = SeqNum::new(7);
@@ -100,7 +100,7 @@ impl Rogue {
         None
     }
 
-    /// A packet with any frames.
+    /// Encrypts arbitrary frames into a packet.
     fn seal(&mut self, skip: u8, frames: &[u8]) -> Vec<u8> {
         self.number += 1 + u64::from(skip);
         let mut packet = Vec::new();

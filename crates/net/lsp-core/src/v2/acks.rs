@@ -1,6 +1,6 @@
 //! Received packet numbers, and when to acknowledge them.
 //!
-//! The same set finds repeated packets: whatever is in it, or below its floor, is dropped.
+//! The same set detects duplicates: a packet that is in it, or below its floor, is dropped.
 
 use core::time::Duration;
 
@@ -9,12 +9,12 @@ use stdx::Instant;
 use crate::v2::frame;
 use crate::v2::ranges::Ranges;
 
-/// Ranges that are kept; of more, the lowest is forgotten, and what is below with it.
+/// The limit on stored ranges. Beyond it, the lowest is dropped and the floor rises to its end.
 const RANGES_MAX: usize = 256;
 /// This many ack-eliciting packets are acknowledged without delay.
 const ACK_THRESHOLD: u32 = 2;
 
-/// The receiver's memory of packets.
+/// The set of received packet numbers.
 #[derive(Debug)]
 pub(crate) struct Received {
     ranges: Ranges,
@@ -22,11 +22,11 @@ pub(crate) struct Received {
     floor: u64,
     /// When the highest one arrived.
     largest_at: Instant,
-    /// Packets since the last acknowledgement that want one.
+    /// Ack-eliciting packets received since the last acknowledgement.
     waiting: u32,
-    /// When it must be sent.
+    /// The deadline for the next acknowledgement.
     due: Option<Instant>,
-    /// Whether there is news that may ride along with something else.
+    /// Whether there are unacknowledged packets, so that an acknowledgement may be piggybacked.
     news: bool,
 }
 
@@ -42,18 +42,18 @@ impl Received {
         }
     }
 
-    /// Whether a packet came before, or is too old to tell.
+    /// Whether a packet is a duplicate, or too old to tell.
     // spec: LSP2-5.1
     pub(crate) fn is_known(&self, packet: u64) -> bool {
         packet < self.floor || self.ranges.contains(packet)
     }
 
-    /// The highest packet so far.
+    /// The largest packet number received.
     pub(crate) fn largest(&self) -> Option<u64> {
         self.ranges.last().map(|range| range.end - 1)
     }
 
-    /// Takes note of a packet that isn't known.
+    /// Records a new packet.
     // spec: LSP2-5.3
     pub(crate) fn insert(&mut self, now: Instant, packet: u64, eliciting: bool, delay: Duration) {
         let expected = self.ranges.last().map_or(0, |range| range.end);
@@ -81,7 +81,7 @@ impl Received {
         self.due
     }
 
-    /// Whether one may ride along.
+    /// Whether an acknowledgement may be piggybacked.
     pub(crate) const fn has_news(&self) -> bool {
         self.news && self.waiting > 0
     }
@@ -91,7 +91,7 @@ impl Received {
         self.due.is_some_and(|at| at <= now)
     }
 
-    /// Appends an acknowledgement and forgets that it was due.
+    /// Appends an acknowledgement, and clears its deadline.
     pub(crate) fn put(&mut self, now: Instant, room: usize, packet: &mut Vec<u8>) {
         let micros = now.since(self.largest_at).as_micros();
         let micros = u64::try_from(micros).unwrap_or(u64::MAX);
@@ -101,7 +101,7 @@ impl Received {
         self.news = false;
     }
 
-    /// Gives back the memory of busier times.
+    /// Releases spare capacity.
     pub(crate) fn shrink(&mut self) {
         self.ranges.shrink();
     }

@@ -35,33 +35,33 @@ use crate::v2::state::{State, Trigger};
 
 pub(crate) use self::arriving::{Arrived, accept};
 
-/// How often a close is sent at most.
+/// The limit on transmissions of a close frame.
 const CLOSES_MAX: u32 = 4;
-/// Retries that a client follows; a server sends one.
+/// The limit on Retry packets that a client follows; a server sends one.
 const RETRIES_MAX: u32 = 4;
 
-/// The handshake, while it lasts.
+/// The state of a handshake in progress.
 #[derive(Debug)]
 enum Hello {
-    /// A client's.
+    /// The client's state.
     Client {
         initiator: Initiator,
         /// The handshake's first message.
         message: Vec<u8>,
         cookie: Vec<u8>,
         retries: u32,
-        /// When the Connect goes out next, and how long to wait after it.
+        /// The time of the next Connect, and the timeout after it.
         next_at: Instant,
         wait: Duration,
-        /// When it was sent, if it was sent once.
+        /// When it was sent, unless it was retransmitted.
         sent_at: Option<Instant>,
         sent: u32,
     },
-    /// A server's answer, for each Connect that arrives.
+    /// The server's Accept, which is sent for each Connect that arrives.
     Server { accept: Vec<u8>, due: bool },
 }
 
-/// What is due besides data. A set of flags: each is sent once.
+/// Pending frames other than data. Each flag causes one transmission.
 #[expect(clippy::struct_excessive_bools, reason = "five flags, each on its own")]
 #[derive(Clone, Copy, Debug, Default)]
 struct Due {
@@ -69,11 +69,11 @@ struct Due {
     heartbeat: bool,
     limit: bool,
     close: bool,
-    /// One packet after the end, so that the peer needn't guess.
+    /// A final packet that notifies the peer of the connection's end.
     final_packet: bool,
 }
 
-/// Version 2 between two ends, as one of them sees it.
+/// One side of a version 2 connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
     config: ValidConfig,
@@ -83,7 +83,7 @@ pub(crate) struct Connection {
     id: ConnId,
     isn: SeqNum,
     remote: SocketAddr,
-    /// What we call the connection, and what the peer does (zero until known).
+    /// The local path id, and the peer's (zero until known).
     local: PathId,
     peer: PathId,
     clock: EpochClock,
@@ -96,11 +96,11 @@ pub(crate) struct Connection {
     mtu: MtuSearch,
     /// The longest message that may be written.
     message_bytes_max: usize,
-    /// What proves the server's reset.
+    /// The token that authenticates the server's reset.
     reset_proof: Option<[u8; PROOF_BYTES]>,
-    /// Another address that the peer may be at.
+    /// A new peer address that is being validated.
     candidate: Option<Box<Candidate>>,
-    /// An answer to a challenge, and where it goes.
+    /// A pending response to a path challenge, and its destination.
     response: Option<(SocketAddr, u64)>,
     due: Due,
     closes: u32,
@@ -156,7 +156,7 @@ impl Connection {
         }
     }
 
-    /// What this end promises.
+    /// This end's transport parameters.
     fn promises(config: &ValidConfig) -> Params {
         let micros = u64::try_from(config.ack_delay_max.as_micros()).unwrap_or(u64::MAX);
         Params {
@@ -168,7 +168,7 @@ impl Connection {
         }
     }
 
-    /// Takes what the peer promised.
+    /// Applies the peer's transport parameters.
     // spec: LSP2-3.4
     fn take_promises(&mut self, now: Instant, params: &Params) {
         let small = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
@@ -182,7 +182,7 @@ impl Connection {
         self.mtu = MtuSearch::new(now, ceiling);
     }
 
-    /// Does what is due by the clock. Calling it early, or twice, does nothing.
+    /// Fires the timers that are due. Calling it early, or twice, does nothing.
     pub(crate) fn on_timeout(&mut self, now: Instant) {
         if self.state.is_over() {
             return;
@@ -214,7 +214,7 @@ impl Connection {
         }
     }
 
-    /// Gives back the memory of busier times: an idle connection should cost little.
+    /// Releases spare capacity, so that an idle connection stays small.
     fn shrink(&mut self, now: Instant) {
         self.send.shrink();
         self.receive.shrink();
@@ -225,7 +225,7 @@ impl Connection {
         }
     }
 
-    /// Does what lost packets make due again.
+    /// Reschedules the control frames of lost packets.
     fn suffer(&mut self, fate: Fate) {
         self.due.limit |= fate.limit;
         if fate.close && self.state == State::Closing {
@@ -249,7 +249,7 @@ impl Connection {
         self.shift(trigger);
     }
 
-    /// Moves to the state that the table says; the only place that assigns it.
+    /// Applies the transition table. No other code assigns the state.
     fn shift(&mut self, trigger: Trigger) {
         let Some(next) = self.state.next(trigger) else {
             return;
@@ -265,7 +265,7 @@ impl Connection {
         }
     }
 
-    /// Forgets all that the end of a connection makes useless.
+    /// Discards the state that an ended connection no longer needs.
     // spec: LSP2-7.6
     fn end(&mut self, event: Option<Event>) {
         self.send.clear();
@@ -285,8 +285,8 @@ impl Connection {
         self.events.extend(event);
     }
 
-    /// When [`on_timeout`](Self::on_timeout) or `poll_transmit` has something to do; `None`
-    /// when the connection is over.
+    /// When to call [`on_timeout`](Self::on_timeout) or `poll_transmit` next; `None` once the
+    /// connection has ended.
     pub(crate) fn poll_timeout(&mut self, now: Instant) -> Option<Instant> {
         if self.state.is_over() {
             return None;
@@ -336,7 +336,7 @@ impl Connection {
         self.remote
     }
 
-    /// What we call the connection.
+    /// The local path id.
     pub(crate) const fn local(&self) -> PathId {
         self.local
     }
@@ -353,12 +353,12 @@ impl Connection {
         self.recovery.path()
     }
 
-    /// How long a datagram the path carries.
+    /// The largest datagram that the path is known to carry.
     pub(crate) const fn datagram_bytes(&self) -> usize {
         self.mtu.current()
     }
 
-    /// How often our key was changed.
+    /// The number of updates of the sending key.
     pub(crate) fn key_generation(&self) -> u64 {
         self.keys
             .as_ref()
@@ -375,12 +375,12 @@ impl Connection {
         self.send.messages()
     }
 
-    /// Whether something is left to send although the connection is over.
+    /// Whether the connection has ended but its final packet is still to be sent.
     pub(crate) const fn has_final_packet(&self) -> bool {
         self.due.final_packet
     }
 
-    /// Asserts what always holds; tests call it after every input.
+    /// Checks the invariants; tests call it after every input.
     pub(crate) fn check_invariants(&self) {
         self.send.check_invariants();
         self.receive.check_invariants();
@@ -398,12 +398,12 @@ impl Connection {
     }
 }
 
-/// What lost packets make due again, collected over several of them.
+/// The control frames to resend, accumulated over several lost packets.
 #[derive(Clone, Copy, Debug, Default)]
 struct Fate {
     limit: bool,
     close: bool,
-    /// A packet got lost that carried nothing which is repeated.
+    /// A lost packet carried no retransmittable frame.
     nothing_else: bool,
 }
 
@@ -431,8 +431,8 @@ impl Fate {
 mod tests {
     use super::*;
 
-    /// What an idle connection holds is this and its places in the endpoint's maps: all its
-    /// queues give their memory back (`shrink`).
+    /// An idle connection costs only this struct and its entries in the endpoint's maps: all its
+    /// queues release their memory (`shrink`).
     #[test]
     fn a_connection_is_small() {
         let bytes = size_of::<Connection>();

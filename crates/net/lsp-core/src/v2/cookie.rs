@@ -14,12 +14,12 @@ use stdx::Instant;
 use crate::keys::KEY_BYTES;
 use crate::v2::packet::{PathId, TAG_BYTES};
 
-/// How long a cookie is good.
+/// A cookie's lifetime.
 const AGE_MAX: Duration = Duration::from_secs(15);
 const NONCE_BYTES: usize = 12;
 const COOKIE_BYTES: usize = NONCE_BYTES + 8 + TAG_BYTES;
 
-/// Bakes and checks cookies.
+/// Issues and verifies cookies.
 pub(crate) struct Oven(ChaCha20Poly1305);
 
 impl Oven {
@@ -49,7 +49,7 @@ impl Oven {
         cookie
     }
 
-    /// Whether a cookie is ours, of this client, and fresh.
+    /// Whether a cookie is authentic, bound to this client, and unexpired.
     // spec: LSP2-3.7
     pub(crate) fn accepts(
         &self,

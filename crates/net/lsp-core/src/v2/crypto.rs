@@ -1,13 +1,13 @@
-//! The cipher of the data phase: ChaCha20-Poly1305 (RFC 8439), one key a direction.
+//! The cipher of the data phase: ChaCha20-Poly1305 (RFC 8439), with one key per direction.
 //!
-//! The nonce is the packet number, which is written out in full and never repeats; the header is
-//! authenticated. A key is replaced after a number of packets by what the Noise specification calls
-//! rekeying, so that a compromised key does not reveal earlier traffic. Bit 0 of a packet's first
-//! byte is the parity of the key's generation.
+//! The nonce is the packet number, which is sent in full and never repeats; the header is
+//! authenticated. After a number of packets the key is replaced with the Noise specification's
+//! rekey function, so that a compromised key does not reveal earlier traffic. Bit 0 of a packet's
+//! first byte is the key phase: the parity of the key's generation.
 //!
-//! The sender changes first; the receiver follows when a packet opens under the next key.
-//! The sender changes again only when a packet of the current generation was acknowledged,
-//! so that the two are never more than one generation apart.
+//! The sender updates its key first; the receiver follows when a packet decrypts under the next
+//! key. The sender updates again only after a packet of the current generation is acknowledged, so
+//! the two are never more than one generation apart.
 
 use chacha20::ChaCha20;
 use chacha20::cipher::{KeyIvInit as _, StreamCipher as _};
@@ -30,7 +30,7 @@ impl Generation {
         ChaCha20Poly1305::new(&self.key.into())
     }
 
-    /// The next key: what the cipher makes of zeros under a nonce that no packet has.
+    /// Derives the next key by encrypting zeros under a nonce that no packet uses.
     // spec: LSP2-3.6
     fn next(&self) -> Self {
         let mut key = [0; KEY_BYTES];
@@ -68,14 +68,14 @@ fn nonce(packet: u64) -> [u8; 12] {
     nonce
 }
 
-/// Encrypts what we send.
+/// Encrypts outgoing packets.
 pub(crate) struct Sealer {
     current: Generation,
     /// The first packet of this generation.
     since: u64,
     /// Whether a packet of this generation was acknowledged.
     confirmed: bool,
-    /// Whether a packet was made to want an answer only for that.
+    /// Whether a packet was made ack-eliciting just to get that acknowledgement.
     asked: bool,
 }
 
@@ -93,12 +93,12 @@ impl Sealer {
         self.current.is_odd()
     }
 
-    /// How many times the key was changed.
+    /// The number of key updates.
     pub(crate) const fn generation(&self) -> u64 {
         self.current.number
     }
 
-    /// Changes the key if it is due; call it before a packet's header is written.
+    /// Updates the key if that is due. Call it before writing a packet's header.
     // spec: LSP2-3.6
     pub(crate) fn prepare(&mut self, packet: u64, every: u64) {
         if self.confirmed && packet - self.since >= every {
@@ -109,23 +109,23 @@ impl Sealer {
         }
     }
 
-    /// Whether to ask for an answer, once in a generation: who only acknowledges is never
-    /// acknowledged, and would keep its key for ever.
+    /// Whether to elicit an acknowledgement, once per generation. An end that sends only
+    /// acknowledgements is never acknowledged, and would otherwise never update its key.
     pub(crate) const fn asks(&mut self, packet: u64, every: u64) -> bool {
         let asks = !self.confirmed && !self.asked && packet - self.since >= every / 2;
         self.asked |= asks;
         asks
     }
 
-    /// Takes note that a packet was acknowledged.
+    /// Records that a packet was acknowledged.
     pub(crate) const fn on_acked(&mut self, packet: u64) {
         if packet >= self.since {
             self.confirmed = true;
         }
     }
 
-    /// Encrypts the end of a buffer in place, from `body` on, and appends the tag. The
-    /// header is what stands before it from `start` on.
+    /// Encrypts a buffer in place from `body` on, and appends the tag. The bytes `start..body` are
+    /// the authenticated header.
     pub(crate) fn seal(&self, packet: u64, buffer: &mut Vec<u8>, start: usize, body: usize) {
         let (before, plain) = buffer.split_at_mut(body);
         let tag = self
@@ -143,12 +143,12 @@ impl core::fmt::Debug for Sealer {
     }
 }
 
-/// Decrypts what we receive.
+/// Decrypts incoming packets.
 pub(crate) struct Opener {
     current: Generation,
-    /// The key before, for packets that are late.
+    /// The previous key, for reordered packets.
     previous: Option<Generation>,
-    /// The lowest packet of the current generation that was opened.
+    /// The lowest packet number decrypted in the current generation.
     since: u64,
 }
 
@@ -161,7 +161,7 @@ impl Opener {
         }
     }
 
-    /// Decrypts a packet's frames into `plain`; whether they are the peer's.
+    /// Decrypts a packet's frames into `plain`. Returns whether the packet is authentic.
     // spec: LSP2-3.5 LSP2-3.6
     pub(crate) fn open(
         &mut self,
@@ -201,7 +201,7 @@ impl core::fmt::Debug for Opener {
     }
 }
 
-/// A key for one purpose, from a secret that has several.
+/// Derives a key for one purpose from a shared secret.
 pub(crate) fn derive(secret: &[u8; KEY_BYTES], purpose: &[u8]) -> [u8; KEY_BYTES] {
     let mut hash = DefaultResolver
         .resolve_hash(&HashChoice::SHA256)
@@ -211,7 +211,7 @@ pub(crate) fn derive(secret: &[u8; KEY_BYTES], purpose: &[u8]) -> [u8; KEY_BYTES
     key
 }
 
-/// What proves a reset: only the server and its client know it.
+/// The stateless reset token, known only to the server and its client.
 // spec: LSP2-7.4
 pub(crate) fn reset_proof(key: &[u8; KEY_BYTES], path: PathId) -> [u8; PROOF_BYTES] {
     let mut nonce = [0; 12];
@@ -221,7 +221,7 @@ pub(crate) fn reset_proof(key: &[u8; KEY_BYTES], path: PathId) -> [u8; PROOF_BYT
     proof
 }
 
-/// Whether two proofs are the same, in a time that doesn't tell where they differ.
+/// Compares two reset tokens in constant time.
 pub(crate) fn same(one: &[u8; PROOF_BYTES], other: &[u8; PROOF_BYTES]) -> bool {
     let differences = one
         .iter()

@@ -29,9 +29,9 @@ const CHALLENGE: u8 = 6;
 const RESPONSE: u8 = 7;
 const CLOSE: u8 = 8;
 
-/// The most ranges that one ack tells of; older ones were told before.
+/// The limit on ranges in one ack frame; older ones were reported before.
 pub(crate) const ACK_RANGES_MAX: usize = 64;
-/// The most bytes of an ack that tells of so many.
+/// The maximum encoded size of one ack range.
 const ACK_RANGE_BYTES_MAX: usize = 16;
 
 /// One frame, borrowed from its packet.
@@ -47,13 +47,13 @@ pub(crate) enum Frame<'a> {
     Close { reason: u64 },
 }
 
-/// Which packets arrived.
+/// An ack frame: the ranges of received packets.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Ack<'a> {
     pub(crate) largest: u64,
     pub(crate) delay_micros: u64,
     first_length: u64,
-    /// Pairs of gap and length; checked.
+    /// Validated pairs of gap and length.
     rest: &'a [u8],
     count: u64,
 }
@@ -75,11 +75,11 @@ impl Ack<'_> {
     }
 }
 
-/// The packet isn't a row of frames.
+/// The packet is not a valid sequence of frames.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Malformed;
 
-/// Takes a frame off the front.
+/// Decodes and consumes the next frame.
 // spec: LSP2-4.1
 pub(crate) fn take<'a>(bytes: &mut &'a [u8]) -> Result<Frame<'a>, Malformed> {
     read(bytes).ok_or(Malformed)
@@ -173,7 +173,7 @@ pub(crate) fn put_ack(buffer: &mut Vec<u8>, received: &Ranges, delay_micros: u64
     }
 }
 
-/// How long a stream frame's head is, with its length or without.
+/// The size of a stream frame's header, with or without a length field.
 pub(crate) const fn stream_head(offset: u64, length: Option<usize>) -> usize {
     let length = match length {
         Some(length) => varint::len(length as u64),
@@ -182,7 +182,7 @@ pub(crate) const fn stream_head(offset: u64, length: Option<usize>) -> usize {
     1 + varint::len(offset) + length
 }
 
-/// Appends the head of a stream frame; without a length it goes to the packet's end.
+/// Appends a stream frame's header. Without a length, the frame extends to the end of the packet.
 pub(crate) fn put_stream_head(buffer: &mut Vec<u8>, offset: u64, length: Option<usize>) {
     buffer.push(if length.is_some() {
         STREAM

@@ -12,33 +12,33 @@ use stdx::Instant;
 
 use crate::limits::DATAGRAM_BYTES_BASE;
 
-/// Losses of one size that make it too large.
+/// A size is too large after this many lost probes.
 const TRIES_MAX: u32 = 3;
-/// The search ends when this few bytes are to be won.
+/// The search ends when the remaining gain is this small.
 const STEP_BYTES: usize = 16;
-/// How long a result is believed, and how long a black hole.
+/// The delay before searching again: after a completed search, and after a black hole.
 const AGAIN: Duration = Duration::from_secs(600);
 const AGAIN_AFTER_HOLE: Duration = Duration::from_secs(60);
-/// Large packets lost in a row that show a black hole when a small one arrives, and when
-/// none does.
+/// The consecutive losses of large packets that indicate a black hole: if a small packet arrives,
+/// and if none does.
 const LARGE_LOST_MAX: u32 = 3;
 const LARGE_LOST_ALONE_MAX: u32 = 8;
 
-/// The search for the longest datagram.
+/// The state of path MTU discovery.
 #[derive(Clone, Debug)]
 pub(crate) struct MtuSearch {
-    /// What the path is known to carry.
+    /// The largest confirmed size.
     current: usize,
-    /// What it might carry at most.
+    /// The upper bound of the search.
     upper: usize,
-    /// The most that is ever tried.
+    /// The largest size that is ever probed.
     ceiling: usize,
     /// The size of the probe that is in flight.
     probing: Option<usize>,
     tries: u32,
-    /// When to try next; never while `None`.
+    /// The time of the next probe, if any.
     next_at: Option<Instant>,
-    /// Large packets lost in a row, and when the latest one that arrived was sent.
+    /// Consecutive losses of large packets, and the send time of the latest one that arrived.
     large_lost: u32,
     large_arrived: Option<Instant>,
 }
@@ -57,7 +57,7 @@ impl MtuSearch {
         }
     }
 
-    /// How long a datagram may be.
+    /// The current datagram size limit.
     pub(crate) const fn current(&self) -> usize {
         self.current
     }
@@ -121,7 +121,7 @@ impl MtuSearch {
         self.large_arrived = self.large_arrived.max(Some(sent_at));
     }
 
-    /// Takes note of a delivery; whether it shows a black hole.
+    /// Records a delivery. Returns whether it reveals a black hole.
     // spec: LSP2-9.3
     pub(crate) fn on_acked(&mut self, now: Instant, sent_at: Instant, bytes: usize) -> bool {
         if bytes > DATAGRAM_BYTES_BASE {
@@ -131,7 +131,7 @@ impl MtuSearch {
         self.large_lost >= LARGE_LOST_MAX && self.fall(now)
     }
 
-    /// Takes note of a loss; whether it shows a black hole.
+    /// Records a loss. Returns whether it reveals a black hole.
     // spec: LSP2-9.3
     pub(crate) fn on_lost(&mut self, now: Instant, sent_at: Instant, bytes: usize) -> bool {
         let overtaken = self.large_arrived.is_some_and(|other| other >= sent_at);
@@ -142,7 +142,7 @@ impl MtuSearch {
         self.large_lost >= LARGE_LOST_ALONE_MAX && self.fall(now)
     }
 
-    /// Back to what every path carries.
+    /// Falls back to the base size.
     fn fall(&mut self, now: Instant) -> bool {
         self.large_lost = 0;
         let fell = self.current > DATAGRAM_BYTES_BASE;
@@ -152,7 +152,7 @@ impl MtuSearch {
         fell
     }
 
-    /// Begins again: another path.
+    /// Restarts the search for a new path.
     pub(crate) fn restart(&mut self, now: Instant) {
         *self = Self::new(now, self.ceiling);
     }
@@ -162,7 +162,7 @@ impl MtuSearch {
 mod tests {
     use super::*;
 
-    /// Searches a path that carries `path`; the result and the probes it took.
+    /// Searches a path whose MTU is `path`. Returns the result and the number of probes.
     fn search(ceiling: usize, path: usize) -> (usize, u32) {
         let now = Instant::EPOCH;
         let mut mtu = MtuSearch::new(now, ceiling);

@@ -21,10 +21,10 @@ const NX_SHARED: &str = "Noise_NXpsk2_25519_ChaChaPoly_SHA256";
 /// Where the shared key is mixed in: after the second message.
 const SHARED_PLACE: u8 = 2;
 
-/// Bytes that the first message adds to its payload: an ephemeral key; with a shared key
-/// the payload is under encryption and has a tag.
+/// The first message's overhead: an ephemeral key and, with a shared key, the payload's tag.
 pub(crate) const FIRST_BYTES_MAX: usize = KEY_BYTES + TAG_BYTES;
-/// Bytes that the second adds: an ephemeral key, a static one with its tag, a tag.
+/// The second message's overhead: an ephemeral key, a static key with its tag, and the payload's
+/// tag.
 pub(crate) const SECOND_BYTES: usize = 2 * KEY_BYTES + 2 * TAG_BYTES;
 const TAG_BYTES: usize = 16;
 
@@ -34,7 +34,7 @@ pub(crate) struct Split {
     pub(crate) to_client: [u8; KEY_BYTES],
 }
 
-/// The handshake failed: bytes of another protocol, other keys, or a forgery.
+/// The handshake failed: wrong protocol, wrong keys, or a forgery.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Refused;
 
@@ -53,7 +53,7 @@ pub(crate) fn public_key(secret: &[u8; KEY_BYTES]) -> [u8; KEY_BYTES] {
     dh.pubkey().try_into().expect("a public key has 32 bytes")
 }
 
-/// The client's half while it waits for the server's.
+/// The client's handshake state, while it waits for the server's reply.
 pub(crate) struct Initiator(Box<HandshakeState>);
 
 impl Initiator {
@@ -72,10 +72,9 @@ impl Initiator {
         Ok(Self(Box::new(state)))
     }
 
-    /// Takes the server's answer; its payload, and the keys.
+    /// Reads the server's reply, and returns its payload and the keys.
     ///
-    /// A forged answer must not end the handshake, and a failed read leaves the state as it
-    /// was: snow restores it.
+    /// A forged reply must not end the handshake: after a failed read, snow restores the state.
     pub(crate) fn finish(
         &mut self,
         pinned: Option<&PublicKey>,
@@ -98,8 +97,8 @@ impl core::fmt::Debug for Initiator {
     }
 }
 
-/// The server's half, which has nothing to wait for: reads the first message, hands its
-/// payload to `answer`, and appends the second with what that returns.
+/// Runs the server's side of the handshake: reads the first message, passes its payload to
+/// `answer`, and appends the second message with the result as its payload.
 pub(crate) fn respond<T>(
     ephemeral: [u8; KEY_BYTES],
     secret: &[u8; KEY_BYTES],
@@ -154,7 +153,7 @@ fn split(state: &mut HandshakeState) -> Split {
     }
 }
 
-/// The pure Rust primitives, and one draw of randomness: the ephemeral key.
+/// Provides the pure Rust primitives, and randomness for one ephemeral key.
 struct Resolver([u8; KEY_BYTES]);
 
 impl CryptoResolver for Resolver {
@@ -196,7 +195,8 @@ mod tests {
 
     const SERVER: [u8; KEY_BYTES] = [3; KEY_BYTES];
 
-    /// A handshake; what the server read, what the client read, whether the keys agree.
+    /// Runs a handshake. Returns the payloads that the server and the client read, and whether the
+    /// keys agree.
     fn shake(
         pinned: Option<PublicKey>,
         shared: &[Option<SharedKey>; 2],

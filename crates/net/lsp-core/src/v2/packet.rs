@@ -12,14 +12,14 @@
 
 use crate::v2::varint;
 
-/// What every data packet has besides its frames.
+/// A data packet's overhead: header and tag.
 pub(crate) const DATA_OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 /// A data packet's header: authenticated, not encrypted.
 pub(crate) const HEADER_BYTES: usize = 17;
 pub(crate) const TAG_BYTES: usize = 16;
-/// The proof in a reset.
+/// The size of a reset token.
 pub(crate) const PROOF_BYTES: usize = 16;
-/// The longest cookie that a client repeats.
+/// The longest cookie that a client echoes.
 pub(crate) const COOKIE_BYTES_MAX: usize = 64;
 
 const DATA: u8 = 0x80;
@@ -30,13 +30,13 @@ const RESET: u8 = 0xb0;
 const MAGIC: &[u8; 4] = b"LSP2";
 const REVISION: u8 = 1;
 
-/// A connection as one end names it to the other: random, 64 bits.
+/// The random 64-bit connection id that one end chooses for the packets that it receives.
 pub(crate) type PathId = u64;
 
-/// One datagram's outer form.
+/// A parsed datagram, before decryption.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Packet<'a> {
-    /// Frames under encryption.
+    /// Encrypted frames.
     Data {
         to: PathId,
         number: u64,
@@ -45,21 +45,21 @@ pub(crate) enum Packet<'a> {
         header: &'a [u8],
         sealed: &'a [u8],
     },
-    /// The server's half of the handshake.
+    /// The server's handshake message.
     Accept { to: PathId, message: &'a [u8] },
-    /// "Ask again, with this cookie."
+    /// A request to repeat the Connect with this cookie.
     Retry { to: PathId, cookie: &'a [u8] },
-    /// "I know no such connection"; `about` is what the sender of the reset was called.
+    /// A stateless reset; `about` is the unknown path id that its sender was addressed by.
     Reset { about: PathId, proof: [u8; 16] },
 }
 
-/// Whether a datagram is of version 2 at all.
+/// Whether a datagram is a version 2 packet.
 // spec: LSP2-2.1
 pub(crate) fn is_binary(datagram: &[u8]) -> bool {
     datagram.first().is_some_and(|first| first & 0x80 != 0)
 }
 
-/// Reads the outer form of a datagram.
+/// Parses a datagram's header.
 // spec: LSP2-2.1 LSP2-2.2
 pub(crate) fn decode(datagram: &[u8]) -> Option<Packet<'_>> {
     let (&first, rest) = datagram.split_first()?;
@@ -123,10 +123,10 @@ pub(crate) fn put_reset(buffer: &mut Vec<u8>, about: PathId, proof: &[u8; PROOF_
     buffer.extend_from_slice(proof);
 }
 
-/// What a Connect carries for a server of version 2.
+/// The version 2 offer in a Connect's payload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Offer<'a> {
-    /// What the client calls the connection.
+    /// The client's path id.
     pub(crate) client: PathId,
     /// The cookie of a retry; empty at first.
     pub(crate) cookie: &'a [u8],
@@ -135,7 +135,7 @@ pub(crate) struct Offer<'a> {
 }
 
 impl<'a> Offer<'a> {
-    /// Reads an offer; `None` when it is none, or one of a revision that we don't know.
+    /// Decodes an offer; `None` if the payload is not one, or has an unknown revision.
     // spec: LSP2-1.2
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
         let rest = bytes.strip_prefix(MAGIC)?;
@@ -164,8 +164,7 @@ impl<'a> Offer<'a> {
         bytes
     }
 
-    /// What both ends mix into the handshake first: all that the offer says in the clear,
-    /// but the cookie, which changes.
+    /// The Noise prologue: all plaintext fields of the offer except the cookie, which changes.
     // spec: LSP2-3.1
     pub(crate) fn prologue(client: PathId, isn: u64) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(24);
@@ -177,23 +176,22 @@ impl<'a> Offer<'a> {
     }
 }
 
-/// What an end promises in the handshake.
+/// The transport parameters that an end announces in the handshake.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Params {
-    /// How many bytes of the stream it takes at first.
+    /// Its initial flow control window, in bytes.
     pub(crate) window: u64,
-    /// The longest message that it takes.
+    /// The longest message that it accepts.
     pub(crate) message_bytes_max: u64,
-    /// How long its acknowledgements may be late, in microseconds.
+    /// Its maximum acknowledgement delay, in microseconds.
     pub(crate) ack_delay_micros: u64,
-    /// The longest datagram that it wants to be sent.
+    /// The longest datagram that it accepts.
     pub(crate) datagram_bytes_max: u64,
-    /// The server's only: the connection's number, what the server calls it, and what
-    /// proves a reset.
+    /// From the server only: the connection id, the server's path id and the reset token.
     pub(crate) server: Option<ServerParams>,
 }
 
-/// What only a server says.
+/// The parameters that only a server sends.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct ServerParams {
     pub(crate) id: u64,
@@ -202,7 +200,7 @@ pub(crate) struct ServerParams {
 }
 
 impl Params {
-    /// Reads promises. What follows them is for a later revision, and ignored.
+    /// Decodes the parameters. Trailing bytes are reserved for later revisions, and ignored.
     // spec: LSP2-3.4
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;

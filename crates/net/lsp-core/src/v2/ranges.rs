@@ -14,7 +14,8 @@ impl Ranges {
         Self(Vec::new())
     }
 
-    /// Adds a range, joining what it touches. Whether any of it is new.
+    /// Adds a range, merging it with overlapping and adjacent ones. Returns whether any of it is
+    /// new.
     pub(crate) fn insert(&mut self, range: Range<u64>) -> bool {
         if range.is_empty() {
             return false;
@@ -45,7 +46,7 @@ impl Ranges {
         !covered
     }
 
-    /// Takes a range away.
+    /// Removes a range.
     pub(crate) fn remove(&mut self, range: Range<u64>) {
         if range.is_empty() {
             return;
@@ -66,7 +67,7 @@ impl Ranges {
         self.0.get(index).is_some_and(|range| range.start <= value)
     }
 
-    /// Takes off the first range.
+    /// Removes and returns the first range.
     pub(crate) fn pop_first(&mut self) -> Option<Range<u64>> {
         (!self.0.is_empty()).then(|| self.0.remove(0))
     }
@@ -79,12 +80,12 @@ impl Ranges {
         self.0.last().cloned()
     }
 
-    /// From the highest down.
+    /// The ranges in descending order.
     pub(crate) fn descending(&self) -> impl Iterator<Item = Range<u64>> + '_ {
         self.0.iter().rev().cloned()
     }
 
-    /// From the lowest up.
+    /// The ranges in ascending order.
     pub(crate) fn ascending(&self) -> impl Iterator<Item = Range<u64>> + '_ {
         self.0.iter().cloned()
     }
@@ -101,7 +102,7 @@ impl Ranges {
         self.0 = Vec::new();
     }
 
-    /// Gives back memory of busier times.
+    /// Releases spare capacity.
     pub(crate) fn shrink(&mut self) {
         if self.0.capacity() > 2 * self.0.len() + 2 {
             self.0.shrink_to_fit();
@@ -126,7 +127,7 @@ mod tests {
 
     use super::*;
 
-    /// Against a set of single numbers.
+    /// Compares with a set of individual numbers.
     #[test]
     fn it_is_a_set() {
         let mut prng = Prng::from_seed(1);

@@ -1,8 +1,8 @@
 //! The receiving half: reassembles the peer's stream and splits it into messages.
 //!
-//! Everything lies in one buffer; a message that is read is a slice of it, so that nothing
-//! is allocated or copied per message. The buffer is never longer than what we allowed the
-//! peer to send, and the ranges of what came early are bounded in number.
+//! All data is in one buffer, and a message is returned as a slice of it, so nothing is allocated
+//! or copied per message. The flow control limit bounds the buffer, and the number of out-of-order
+//! ranges is bounded too.
 
 use core::ops::Range;
 
@@ -11,41 +11,41 @@ use bytes::{Bytes, BytesMut};
 use crate::v2::ranges::Ranges;
 use crate::v2::varint;
 
-/// Pieces beyond gaps that are kept.
+/// The limit on out-of-order ranges.
 const PIECES_MAX: usize = 1_024;
-/// The buffer's allocation grows from the first to the second.
+/// The minimum and maximum size of the buffer's allocations.
 const CHUNK_BYTES_MIN: usize = 1_024;
 const CHUNK_BYTES_MAX: usize = 64 * 1_024;
 
-/// The peer broke a rule.
+/// A protocol violation by the peer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Broken;
 
-/// What became of a piece.
+/// The outcome of receiving a stream frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Piece {
-    /// Kept, or had before.
+    /// Accepted, or a duplicate.
     Taken,
     /// Too many gaps: drop the packet unacknowledged.
     Refused,
 }
 
-/// The bytes that we receive.
+/// The incoming byte stream.
 #[derive(Debug)]
 pub(crate) struct ReceiveStream {
-    /// From `base` on; has holes where nothing came yet.
+    /// The data from `base` on, with holes for missing ranges.
     buffer: BytesMut,
     base: u64,
-    /// Everything before this came.
+    /// The end of the contiguous received data.
     whole: u64,
-    /// What came beyond it.
+    /// The out-of-order ranges beyond it.
     early: Ranges,
-    /// How much may be unread.
+    /// The receive window: the limit on unread bytes.
     window: u64,
-    /// How far the peer may go, as we told it.
+    /// The flow control limit last advertised to the peer.
     limit: u64,
     message_bytes_max: u64,
-    /// How much to allocate next.
+    /// The size of the next allocation.
     chunk: usize,
     /// The data will not be read.
     discards: bool,
@@ -66,7 +66,7 @@ impl ReceiveStream {
         }
     }
 
-    /// Takes a piece.
+    /// Handles a stream frame.
     // spec: LSP2-6.1 LSP2-8.2
     pub(crate) fn on_piece(&mut self, offset: u64, bytes: &[u8]) -> Result<Piece, Broken> {
         let end = offset + bytes.len() as u64;
@@ -103,7 +103,7 @@ impl ReceiveStream {
         Ok(Piece::Taken)
     }
 
-    /// Writes bytes where they belong.
+    /// Copies bytes into the buffer at their stream offset.
     fn place(&mut self, start: u64, bytes: &[u8]) {
         let at = usize::try_from(start - self.base).expect("within the window");
         let end = at + bytes.len();
@@ -122,7 +122,7 @@ impl ReceiveStream {
         self.buffer[at..end].copy_from_slice(bytes);
     }
 
-    /// The place of the next message in the buffer, if all of it is here.
+    /// The next message's range in the buffer, if it is complete.
     fn message(&self) -> Result<Option<Range<usize>>, Broken> {
         let here = usize::try_from(self.whole - self.base).expect("within the window");
         let Some((length, head)) = varint::peek(&self.buffer[..here]) else {
@@ -136,7 +136,7 @@ impl ReceiveStream {
         Ok((end <= here).then_some(head..end))
     }
 
-    /// Whether a message can be read; an error when the peer writes one that is too long.
+    /// Whether a message can be read; an error if the peer's next message is too long.
     // spec: LSP2-6.3
     pub(crate) fn is_readable(&self) -> Result<bool, Broken> {
         Ok(self.message()?.is_some())
@@ -162,16 +162,15 @@ impl ReceiveStream {
         self.buffer = BytesMut::new();
     }
 
-    /// Drops what came beyond a gap: the connection is over.
+    /// Drops the out-of-order data when the connection ends.
     pub(crate) fn drop_early(&mut self) {
         self.early.clear();
         let here = usize::try_from(self.whole - self.base).expect("within the window");
         self.buffer.truncate(here);
     }
 
-    /// Whether the peer should be told a new limit: when a quarter of the window was read
-    /// since the last, or when the peer may be waiting in the middle of a message of which
-    /// we have nothing more to read.
+    /// Whether a window update is due: a quarter of the window was read since the last one, or the
+    /// limit may be blocking the peer in the middle of the next message to read.
     // spec: LSP2-6.2
     pub(crate) fn wants_limit(&self) -> bool {
         let open = (self.base + self.window).saturating_sub(self.limit);
@@ -179,18 +178,18 @@ impl ReceiveStream {
         open > 0 && (open >= self.window / 4 || near && self.is_readable() == Ok(false))
     }
 
-    /// The limit, which is told now.
+    /// Advances the flow control limit, and returns it for advertising.
     pub(crate) fn tell_limit(&mut self) -> u64 {
         self.limit = self.limit.max(self.base + self.window);
         self.limit
     }
 
-    /// Bytes that are held.
+    /// The number of buffered bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Gives back the memory of busier times.
+    /// Releases spare capacity.
     pub(crate) fn shrink(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
@@ -304,7 +303,7 @@ mod tests {
         receiver.check_invariants();
     }
 
-    /// It may be the limit that keeps the rest of a message back.
+    /// The flow control limit may be what blocks the rest of a message.
     // spec: LSP2-6.2
     #[test]
     fn a_peer_in_the_middle_of_a_message_is_let_on_near_the_limit() {

@@ -1,7 +1,7 @@
 //! Loss detection, probes and pacing: RFC 9002, with BBR instead of a loss-based window.
 //!
-//! Every packet has a number of its own, so every answer tells which transmission arrived.
-//! What a lost packet carried goes into others; the packet itself is never repeated.
+//! Packet numbers are never reused, so acknowledgements are unambiguous. A lost packet is never
+//! retransmitted as such: its contents are sent in new packets.
 
 use core::ops::Range;
 use core::time::Duration;
@@ -16,23 +16,25 @@ use crate::rtt::RttEstimator;
 use crate::send_window::{Sent, Stamp};
 use crate::v2::frame::Ack;
 
-/// How far ahead of its pace the sender may be: timers of operating systems are that coarse.
+/// How far the sender may run ahead of the pacer: the granularity of operating system timers.
 const BURST: Duration = Duration::from_millis(1);
-/// The most that a late sender may catch up on, at least what passes in [`BURST`]: ten datagrams,
-/// the initial window (RFC 9002, section 7.7). A busy machine wakes a sender later than timers
-/// alone explain, and capacity that is not made up is lost for good.
+/// The limit on a late sender's catch-up burst, or the data of one [`BURST`] if that is more: ten
+/// datagrams, the initial window (RFC 9002, section 7.7).
+///
+/// A busy machine wakes a sender later than timer granularity explains, and unused capacity is
+/// otherwise lost.
 const ARREARS_BYTES: u64 = 15_000;
-/// How late answers may be without the model taking it for a queue: what both ends' timers
-/// and batches add.
+/// The acknowledgement delay that the model does not attribute to queueing: the timers and batching
+/// of both ends.
 const SLACK: Duration = Duration::from_millis(2);
-/// Doublings of the probe timeout.
+/// The limit on doublings of the probe timeout.
 const PROBE_DOUBLINGS_MAX: u32 = 16;
-/// Stream frames in one packet.
+/// The limit on stream frames in one packet.
 pub(crate) const PIECES_MAX: usize = 3;
-/// Round trips for which a lost packet is remembered, to see whether it was only late.
+/// The round trips for which a lost packet is remembered, to detect a spurious loss.
 const LOST_ROUNDS: u32 = 4;
 
-/// What a packet carried, as far as its loss or delivery matters.
+/// The record of a sent packet, as needed to handle its loss or acknowledgement.
 #[derive(Clone, Debug)]
 pub(crate) struct Flight {
     pub(crate) at: Instant,
@@ -41,7 +43,7 @@ pub(crate) struct Flight {
     pub(crate) pieces: [Range<u64>; PIECES_MAX],
     pub(crate) limit: bool,
     pub(crate) close: bool,
-    /// A try of a longer datagram.
+    /// Whether it is a path MTU probe.
     pub(crate) probe: bool,
     stamp: Stamp,
 }
@@ -59,7 +61,7 @@ impl Flight {
         }
     }
 
-    /// Whether it carries something that is sent again when it is lost.
+    /// Whether it carries retransmittable frames.
     fn is_worth_repeating(&self) -> bool {
         let data = self.pieces.iter().any(|piece| !piece.is_empty());
         data || self.limit || self.close
@@ -68,10 +70,10 @@ impl Flight {
 
 #[derive(Debug)]
 enum Slot {
-    /// Answered, or wants no answer.
+    /// Acknowledged, or not ack-eliciting.
     Done,
     Flying(Flight),
-    /// Given up at that time, because others overtook it or to try again.
+    /// Declared lost at this time, because later packets were acknowledged or to resend its data.
     Lost {
         at: Instant,
         overtaken: bool,
@@ -87,25 +89,25 @@ pub(crate) struct Recovery {
     /// By packet number, from `first` on.
     slots: VecDeque<Slot>,
     first: u64,
-    /// No packet before this one flies.
+    /// No earlier packet is in flight.
     flying_from: u64,
     in_flight: u64,
     largest_acked: Option<u64>,
     loss_at: Option<Instant>,
     probes: u32,
     probed_at: Instant,
-    /// Packets that may ignore the model.
+    /// The number of probes that may bypass congestion control.
     credits: u32,
     paced_until: Instant,
-    /// How late the peer's answers may be.
+    /// The peer's maximum acknowledgement delay.
     ack_delay: Duration,
-    /// The longest wait for a probe.
+    /// The maximum probe timeout.
     probe_timeout_max: Duration,
     /// Packets lost and delivered in this round of the model.
     lost: u64,
     delivered: u64,
     round: u64,
-    /// Losses in a thousand, smoothed.
+    /// The smoothed loss rate, per mille.
     loss: u64,
 }
 
@@ -134,12 +136,12 @@ impl Recovery {
         }
     }
 
-    /// Takes what the peer promised.
+    /// Sets the peer's maximum acknowledgement delay.
     pub(crate) const fn set_ack_delay(&mut self, delay: Duration) {
         self.ack_delay = delay;
     }
 
-    /// Takes a round trip measured on the handshake.
+    /// Records an RTT sample from the handshake.
     pub(crate) fn on_handshake(&mut self, rtt: Duration) {
         self.rtt.update(rtt);
     }
@@ -159,13 +161,13 @@ impl Recovery {
         self.in_flight == 0 || self.in_flight + bytes as u64 <= self.model.window_bytes()
     }
 
-    /// Notes that a packet was sent that wants no answer.
+    /// Records a sent packet that is not ack-eliciting.
     pub(crate) fn on_sent_silent(&mut self) {
         self.slots.push_back(Slot::Done);
         self.trim(None);
     }
 
-    /// Notes that a packet was sent that wants an answer.
+    /// Records a sent ack-eliciting packet.
     pub(crate) fn on_sent(&mut self, now: Instant, mut flight: Flight) {
         flight.stamp = self.model.on_sent(now, self.in_flight);
         let bytes = flight.bytes as u64;
@@ -183,16 +185,15 @@ impl Recovery {
         }
     }
 
-    /// Notes that there is nothing to send although more is permitted.
+    /// Marks the flow as application-limited.
     pub(crate) fn on_idle(&mut self) {
         if self.in_flight < self.model.window_bytes() {
             self.model.on_idle(self.in_flight);
         }
     }
 
-    /// Takes an acknowledgement: tells `delivered` of each packet that it is news of. Then
-    /// comes [`detect_losses`](Self::detect_losses). `None` when it names packets that were
-    /// never sent.
+    /// Handles an ack frame, and calls `delivered` for each newly acknowledged packet. Call
+    /// [`detect_losses`](Self::detect_losses) next. Returns `None` if it covers unsent packets.
     // spec: LSP2-5.4 LSP2-10.1
     pub(crate) fn on_ack(
         &mut self,
@@ -228,7 +229,7 @@ impl Recovery {
         Some(())
     }
 
-    /// Takes a packet out of the air, if it is there.
+    /// Marks a packet as acknowledged, and returns it if it was in flight.
     fn land(&mut self, number: u64) -> Option<Flight> {
         let index = usize::try_from(number - self.first).expect("within the window");
         let slot = &mut self.slots[index];
@@ -244,7 +245,7 @@ impl Recovery {
         }
     }
 
-    /// Learns from the packet of an acknowledgement that was sent last.
+    /// Updates the estimates from the most recently sent packet that an ack frame covers.
     fn learn(&mut self, now: Instant, ack: &Ack<'_>, number: u64, flight: &Flight) {
         let elapsed = now.since(flight.at);
         let sample = (number == ack.largest).then_some(elapsed);
@@ -274,7 +275,8 @@ impl Recovery {
         }
     }
 
-    /// Gives up packets whose loss is certain enough, telling `lost` of each; how many.
+    /// Declares the packets past a loss threshold lost, and calls `lost` for each. Returns their
+    /// number.
     // spec: LSP2-10.1
     pub(crate) fn detect_losses(&mut self, now: Instant, mut lost: impl FnMut(&Flight)) -> u64 {
         let mut losses = 0;
@@ -298,7 +300,7 @@ impl Recovery {
         losses
     }
 
-    /// The packet that flies longest.
+    /// The oldest packet in flight.
     fn oldest(&mut self) -> Option<(u64, Instant)> {
         self.flying_from = self.flying_from.max(self.first);
         loop {
@@ -323,7 +325,7 @@ impl Recovery {
         flight
     }
 
-    /// Forgets the oldest packets that nothing more is to be learnt of.
+    /// Drops the leading packets that are acknowledged, or were declared lost long enough ago.
     fn trim(&mut self, now: Option<Instant>) {
         let memory = self.rtt.smoothed() * LOST_ROUNDS;
         while let Some(slot) = self.slots.front() {
@@ -337,7 +339,7 @@ impl Recovery {
         }
     }
 
-    /// Does what is due; how many packets were given up.
+    /// Fires the timers that are due, and returns the number of packets declared lost.
     // spec: LSP2-10.2
     pub(crate) fn on_timeout(&mut self, now: Instant, mut lost: impl FnMut(&Flight)) -> u64 {
         let mut losses = 0;
@@ -373,14 +375,16 @@ impl Recovery {
         losses
     }
 
-    /// Probes in a row without an answer.
+    /// The number of consecutive unanswered probes.
     pub(crate) const fn probes(&self) -> u32 {
         self.probes
     }
 
-    /// When a probe is due, if nothing is heard until then: counted from the packet that
-    /// flies longest, not from the latest as in RFC 9002. Where messages are rare, waiting
-    /// for the answer to the next would cost the time between two.
+    /// The probe deadline, timed from the oldest packet in flight, not from the latest as in RFC
+    /// 9002.
+    ///
+    /// At a low message rate, waiting for the next packet's acknowledgement would add the interval
+    /// between messages.
     fn probe_at(&mut self) -> Option<Instant> {
         let (_, oldest_sent_at) = self.oldest()?;
         if self.loss_at.is_some() {
@@ -395,7 +399,7 @@ impl Recovery {
         Some(from.after(self.probe_timeout()))
     }
 
-    /// How long to wait for an answer now.
+    /// The current probe timeout.
     pub(crate) fn probe_timeout(&self) -> Duration {
         let extra_delay = self.reordering.extra_delay(self.rtt.smoothed()) + self.ack_delay;
         let timeout = self.rtt.probe_timeout() + extra_delay;
@@ -404,25 +408,26 @@ impl Recovery {
             .min(self.probe_timeout_max)
     }
 
-    /// When [`on_timeout`](Self::on_timeout) has something to do.
+    /// When to call [`on_timeout`](Self::on_timeout).
     pub(crate) fn poll_timeout(&mut self) -> Option<Instant> {
         self.loss_at.or_else(|| self.probe_at())
     }
 
-    /// When the pacer lets the next packet go, if the pacer is what holds it.
+    /// When the pacer releases the next packet, if the pacer is what blocks it.
     pub(crate) fn paced_until(&self, now: Instant, bytes: usize) -> Option<Instant> {
         let held = self.credits == 0 && self.paced_until > now.after(BURST);
         (held && self.fits(bytes)).then(|| before(self.paced_until, BURST))
     }
 
-    /// The peer can be reached again: what it didn't answer meanwhile is probed for at once.
+    /// Resets the probe backoff when the peer is reachable again, so that unacknowledged packets
+    /// are probed for promptly.
     // spec: LSP2-7.3
     pub(crate) const fn on_reachable(&mut self) {
         self.probes = 0;
     }
 
-    /// Another path: what was measured on the old one says nothing of it. What flies is
-    /// given up, telling `lost` of each.
+    /// Resets the estimates for a new path. Declares the packets in flight lost, and calls `lost`
+    /// for each.
     // spec: LSP2-7.3
     pub(crate) fn restart(
         &mut self,
@@ -444,7 +449,7 @@ impl Recovery {
         self.paced_until = now;
     }
 
-    /// Forgets all packets: the connection is over.
+    /// Discards all packets when the connection ends.
     pub(crate) fn clear(&mut self) {
         self.first = self.next_number();
         self.slots = VecDeque::new();
@@ -452,7 +457,7 @@ impl Recovery {
         self.loss_at = None;
     }
 
-    /// Gives back the memory of busier times.
+    /// Releases spare capacity.
     pub(crate) fn shrink(&mut self, now: Instant) {
         self.trim(Some(now));
         if self.slots.is_empty() {
@@ -460,7 +465,7 @@ impl Recovery {
         }
     }
 
-    /// What is known of the path.
+    /// The current path estimates.
     pub(crate) fn path(&self) -> Path {
         Path {
             rtt: self.rtt.smoothed(),

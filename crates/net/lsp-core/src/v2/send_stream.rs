@@ -1,8 +1,7 @@
-//! The sending half: messages as one stream of bytes, each after its length.
+//! The sending half: length-prefixed messages as one stream of bytes.
 //!
-//! Many small messages share a packet and a large one spreads over many, without anything
-//! being counted per message but where it ends. What is sent stays until it is
-//! acknowledged; what a lost packet carried is sent again in other packets.
+//! Many small messages share a packet and a large one spans many; the only per-message state is its
+//! end offset. Data is kept until it is acknowledged, and lost data is resent in new packets.
 
 use core::ops::Range;
 use std::collections::VecDeque;
@@ -10,21 +9,21 @@ use std::collections::VecDeque;
 use crate::v2::ranges::Ranges;
 use crate::v2::varint;
 
-/// The bytes that we send.
+/// The outgoing byte stream.
 #[derive(Debug)]
 pub(crate) struct SendStream {
     /// Everything that isn't acknowledged, from `base` on.
     buffer: VecDeque<u8>,
     base: u64,
-    /// Where what was never sent begins.
+    /// The offset of the first unsent byte.
     fresh: u64,
-    /// How far the peer lets us go.
+    /// The peer's flow control limit.
     limit: u64,
     /// Acknowledged, past `base`.
     acked: Ranges,
-    /// To be sent again.
+    /// The ranges to retransmit.
     lost: Ranges,
-    /// Where each message ends that isn't acknowledged.
+    /// The end offset of each unacknowledged message.
     ends: VecDeque<u64>,
 }
 
@@ -54,17 +53,17 @@ impl SendStream {
         self.base + self.buffer.len() as u64
     }
 
-    /// Lets the stream go further; a peer can't take back what it allowed.
+    /// Raises the flow control limit. A peer cannot lower it.
     // spec: LSP2-6.1
     pub(crate) fn allow(&mut self, limit: u64) {
         self.limit = self.limit.max(limit);
     }
 
-    /// What to send next, at most `room` bytes: what was lost first. Whether it is sent for
-    /// the first time.
+    /// The next range to send, of at most `room` bytes, and whether it is new. Retransmissions come
+    /// first.
     ///
-    /// While no more than `repeat` bytes are unacknowledged in all, they go along with the
-    /// new ones, so that a loss is repaired by the next packet instead of by a timer.
+    /// While at most `repeat` bytes are unacknowledged in total, they are resent with the new ones,
+    /// so that the next packet repairs a loss instead of a timer.
     // spec: LSP2-10.4
     pub(crate) fn next(&self, room: usize, repeat: usize) -> Option<(Range<u64>, bool)> {
         let room = room as u64;
@@ -84,12 +83,12 @@ impl SendStream {
         (self.fresh < end).then_some((self.fresh..end, true))
     }
 
-    /// Whether [`next`](Self::next) has something.
+    /// Whether [`next`](Self::next) has a range to send.
     pub(crate) fn wants(&self) -> bool {
         !self.lost.is_empty() || self.fresh < self.end().min(self.limit)
     }
 
-    /// Notes that a range of [`next`](Self::next) was sent.
+    /// Records that a range from [`next`](Self::next) was sent.
     pub(crate) fn on_sent(&mut self, range: Range<u64>) {
         self.fresh = self.fresh.max(range.end);
         self.lost.remove(range);
@@ -109,7 +108,7 @@ impl SendStream {
         }
     }
 
-    /// Takes the acknowledgement of a range.
+    /// Handles the acknowledgement of a range.
     pub(crate) fn on_acked(&mut self, range: Range<u64>) {
         let range = range.start.max(self.base)..range.end;
         if range.is_empty() {
@@ -136,7 +135,7 @@ impl SendStream {
         }
     }
 
-    /// Takes the loss of a range: what of it isn't acknowledged is due again.
+    /// Handles the loss of a range: queues its unacknowledged parts for retransmission.
     pub(crate) fn on_lost(&mut self, range: Range<u64>) {
         let mut start = range.start.max(self.base);
         for acked in self.acked.ascending() {
@@ -166,12 +165,12 @@ impl SendStream {
         self.buffer.is_empty()
     }
 
-    /// Forgets everything: the connection is over.
+    /// Discards all state when the connection ends.
     pub(crate) fn clear(&mut self) {
         *self = Self::new();
     }
 
-    /// Gives back the memory of busier times.
+    /// Releases spare capacity.
     pub(crate) fn shrink(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = VecDeque::new();
@@ -204,7 +203,7 @@ impl SendStream {
     }
 }
 
-/// A message's length as it stands before it.
+/// Encodes a message's length prefix.
 fn length_head(length: u64, head: &mut [u8; 8]) -> &[u8] {
     let count = varint::len(length);
     let bytes = length.to_be_bytes();

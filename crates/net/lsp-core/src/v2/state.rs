@@ -1,56 +1,56 @@
 //! The state transitions of a version 2 connection, as a table.
 //!
-//! As in version 1, [`State::next`] is the whole table and the only place that decides. There are
-//! two more states: a server's connection whose handshake is not confirmed yet, and a drained one
-//! that is sending its close frame.
+//! As in version 1, [`State::next`] is the whole table, and no other code decides a transition.
+//! There are two more states: a server's connection whose handshake is not confirmed yet, and a
+//! drained one that is sending its close frame.
 
 #[cfg(test)]
 use core::fmt;
 
 use crate::state::Phase;
 
-/// Where a connection is in its life.
+/// A connection's lifecycle state.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) enum State {
     /// A client's offer is in flight.
     Connecting,
-    /// A server's answer is; the application doesn't know of the connection yet.
+    /// A server's Accept is in flight. The connection is not reported to the application yet.
     Accepting,
     /// Data flows in both directions.
     Open,
     /// Closed by the application; what it wrote before is still being delivered.
     Draining,
-    /// Everything was delivered; the peer is told that this is the end.
+    /// Everything was delivered, and the close frame is being sent.
     Closing,
     /// Closed.
     Closed,
-    /// Ended by the peer, by silence, or for a fault.
+    /// Ended by the peer, a timeout or a protocol violation.
     Lost,
 }
 
-/// What can change a connection's state.
+/// An event that changes a connection's state.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Trigger {
     /// The peer proved that it has the keys.
     Established,
     /// The application closes the connection.
     CloseRequested,
-    /// Nothing that was written is left unacknowledged.
+    /// All written messages are acknowledged.
     Drained,
-    /// The peer knows that we closed, or was told often enough.
+    /// The close frame was acknowledged, or has reached its retransmission limit.
     Told,
     /// The peer closed the connection.
     PeerClosed,
-    /// The peer doesn't know the connection.
+    /// The peer sent a stateless reset.
     Reset,
-    /// The peer broke the protocol.
+    /// The peer violated the protocol.
     Violation,
-    /// As many epochs as the limit passed without a packet from the peer.
+    /// The peer was silent for `epoch_limit` epochs.
     SilenceLimit,
 }
 
 impl State {
-    /// All states, in the order of a life.
+    /// All states, in lifecycle order.
     #[cfg(test)]
     pub(crate) const ALL: [Self; 7] = [
         Self::Connecting,
@@ -104,7 +104,7 @@ impl State {
         matches!(self, Self::Closed | Self::Lost)
     }
 
-    /// The same in terms of version 1.
+    /// The corresponding version 1 phase.
     pub(crate) const fn phase(self) -> Phase {
         match self {
             Self::Connecting | Self::Accepting => Phase::Connecting,
@@ -132,7 +132,7 @@ impl Trigger {
 }
 
 #[cfg(test)]
-/// The table as Markdown: one row a state, one column a trigger.
+/// The table as Markdown: one row per state, one column per trigger.
 pub(crate) struct TransitionTable;
 
 #[cfg(test)]

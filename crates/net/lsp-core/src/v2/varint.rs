@@ -1,11 +1,11 @@
-//! Numbers in one, two, four or eight bytes, as QUIC writes them (RFC 9000, section 16).
+//! QUIC's variable-length integers of one, two, four or eight bytes (RFC 9000, section 16).
 //!
-//! The two highest bits of the first byte tell the length; the rest is big-endian.
+//! The two highest bits of the first byte encode the length; the rest is big-endian.
 
 /// The largest number that can be written.
 pub(crate) const MAX: u64 = (1 << 62) - 1;
 
-/// How many bytes a number takes.
+/// The encoded size of a number.
 pub(crate) const fn len(value: u64) -> usize {
     match value {
         0..0x40 => 1,
@@ -26,14 +26,14 @@ pub(crate) fn put(buffer: &mut Vec<u8>, value: u64) {
     buffer[start] |= log << 6;
 }
 
-/// Takes a number off the front; `None` when it is cut short.
+/// Decodes and consumes a number; `None` if it is truncated.
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let (value, length) = peek(bytes)?;
     *bytes = &bytes[length..];
     Some(value)
 }
 
-/// The number at the front and how many bytes it takes.
+/// Decodes a number without consuming it, and returns its encoded size too.
 pub(crate) fn peek(bytes: &[u8]) -> Option<(u64, usize)> {
     let &first = bytes.first()?;
     let length = 1 << (first >> 6);

@@ -14,22 +14,22 @@ use crate::planted::planted;
 use crate::pool::{ClientId, JobId, RangeId, WorkerId};
 use crate::record::JobRecord;
 
-/// Who waits for a job.
+/// The client that waits for a job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Owner {
-    /// A client that is connected.
+    /// A connected client.
     Client(ClientId),
-    /// No client: it is gone, or it was told. The job is kept for a while.
+    /// The client has disconnected or was answered. The job is retained until this time.
     Away { until: Instant },
-    /// A client of an earlier life of the server, which may come back. The job is worked on.
+    /// A client from before a server restart, which may reconnect. The job keeps running.
     Restored { until: Instant },
 }
 
-/// What was done, by one worker or by those that are gone.
+/// The completed work of one worker, or of all departed workers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credit {
     pub(crate) done: NonceSet,
-    /// The best of `done`.
+    /// The best result in `done`.
     pub(crate) best: Option<Best>,
 }
 
@@ -40,7 +40,7 @@ impl Credit {
     }
 }
 
-/// A part of a job in the hands of one worker, or of more if the first is late.
+/// A part of a job, assigned to one worker, or to several if it is hedged.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
     pub(crate) nonces: Nonces,
@@ -48,7 +48,7 @@ pub(crate) struct Chunk {
     pub(crate) holders: Vec<RangeId>,
 }
 
-/// Hashes of messages that a nonce costs: a header is hashed twice.
+/// The cost of a nonce, in message hashes: a header is hashed twice.
 pub(crate) const fn weight(problem: Problem) -> u128 {
     match problem {
         Problem::Cmu => 1,
@@ -67,22 +67,22 @@ pub(crate) struct Job {
     pub(crate) key: Option<String>,
     pub(crate) owner: Owner,
     pub(crate) arrived: Instant,
-    /// No worker has it.
+    /// Unassigned nonces.
     pub(crate) todo: NonceSet,
-    /// In flight, by a number that is never used again within the job.
+    /// In flight, by a number that is never reused within the job.
     pub(crate) chunks: BTreeMap<u64, Chunk>,
     pub(crate) next_chunk: u64,
     /// Claimed, and waiting for a check.
     pub(crate) held: NonceSet,
-    /// Done by workers that are here.
+    /// Done by connected workers.
     pub(crate) credits: BTreeMap<WorkerId, Credit>,
     /// Done by workers that left in good standing.
     pub(crate) settled: Credit,
     pub(crate) answer: Option<Best>,
     pub(crate) progress: Progress,
-    /// When the client is told next.
+    /// The time of the next progress report.
     pub(crate) progress_at: Instant,
-    /// Whether the saved record is behind.
+    /// Whether the saved record is stale.
     pub(crate) is_dirty: bool,
     pub(crate) saved: Option<Instant>,
 }
@@ -116,7 +116,7 @@ impl Job {
         }
     }
 
-    /// Whether ranges of it may be handed out.
+    /// Whether its ranges may be assigned.
     pub(crate) fn is_active(&self) -> bool {
         self.answer.is_none() && !matches!(self.owner, Owner::Away { .. })
     }
@@ -125,12 +125,12 @@ impl Job {
         self.owner == Owner::Client(client) && self.answer.is_none()
     }
 
-    /// Whether all is done and checked.
+    /// Whether all nonces are done and verified.
     pub(crate) fn is_complete(&self) -> bool {
         self.todo.is_empty() && self.chunks.is_empty() && self.held.is_empty()
     }
 
-    /// Hashes of messages that one of its nonces costs.
+    /// The cost of one of its nonces, in message hashes.
     pub(crate) fn weight(&self) -> u128 {
         weight(self.puzzle.problem())
     }
@@ -150,7 +150,7 @@ impl Job {
         credits.chain(self.settled.best).min()
     }
 
-    /// A worker leaves in good standing.
+    /// Settles the credit of a worker that leaves in good standing.
     pub(crate) fn settle(&mut self, worker: WorkerId) {
         if let Some(credit) = self.credits.remove(&worker) {
             self.settled.done.absorb(&credit.done);
@@ -158,7 +158,7 @@ impl Job {
         }
     }
 
-    /// When it is dropped if its client doesn't come.
+    /// When it expires unless its client reconnects.
     pub(crate) const fn expires(&self) -> Option<Instant> {
         match self.owner {
             Owner::Client(_) => None,
@@ -176,7 +176,7 @@ impl Job {
             .map_or(self.arrived, |saved| saved.after(config.save_interval))
     }
 
-    /// What to keep of it, if it has a key. What is in flight counts as not done.
+    /// Its persistent record, if it has a key. Ranges in flight count as not done.
     pub(crate) fn record(&self, config: &Config) -> Option<JobRecord> {
         let mut todo = self.todo.clone();
         for chunk in self.chunks.values() {

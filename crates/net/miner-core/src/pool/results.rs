@@ -21,10 +21,10 @@ pub(crate) struct Held {
     expected: Expected,
 }
 
-/// What a check must come to.
+/// The expected result of a check.
 #[derive(Clone, Copy, Debug)]
 enum Expected {
-    /// Exactly this hash: what the worker claimed for this piece.
+    /// Exactly this hash, which the worker claimed for the subrange.
     Exactly(u64),
     /// Nothing better than this.
     NothingBelow(Best),
@@ -91,7 +91,7 @@ impl Pool {
         self.schedule(now);
     }
 
-    /// What is wrong with a result that is of none of a worker's ranges.
+    /// Classifies a result that matches none of a worker's ranges.
     fn unexplained(&self, worker: WorkerId, best: Best) -> DropReason {
         let mut held = self.workers[&worker].queue.iter().peekable();
         if held.peek().is_none() {
@@ -103,8 +103,8 @@ impl Pool {
         }
     }
 
-    /// Answers a job that ends with this nonce, whatever else of it is not done. The nonce
-    /// was hashed, so that there is nothing to check.
+    /// Answers a job that this nonce solves, even if other ranges remain. The nonce was already
+    /// rehashed, so no spot check is needed.
     fn solve(&mut self, now: Instant, worker: WorkerId, id: JobId, nonces: Nonces, best: Best) {
         let job = self.jobs.get_mut(&id).expect("it was looked up before");
         job.credits.entry(worker).or_default().add(nonces, best);
@@ -113,7 +113,7 @@ impl Pool {
         self.answer(now, id, best);
     }
 
-    /// Hashes the claimed nonce again, and looks whether the rest is consistent with it.
+    /// Rehashes the claimed nonce, and checks that the rest of the claim is consistent with it.
     fn judge(&self, range: &Range, job: JobId, claim: &Claim) -> Result<(), DropReason> {
         let Best { hash, nonce } = claim.best;
         if planted!(self.config, NoRehash) {
@@ -133,7 +133,7 @@ impl Pool {
         Err(DropReason::Contradiction)
     }
 
-    /// Takes a chunk from all who hold it.
+    /// Removes a finished chunk from all its holders.
     fn finish_chunk(&mut self, now: Instant, winner: RangeId, job: JobId, chunk: u64) {
         let job = self.jobs.get_mut(&job).expect("a live range is of a job");
         let chunk = job
@@ -147,7 +147,7 @@ impl Pool {
         }
     }
 
-    /// Counts a claim that was found true as far as one hash tells, or has it checked first.
+    /// Credits a claim that passed the rehash, or holds it for a spot check.
     fn accept(&mut self, now: Instant, worker: WorkerId, id: JobId, nonces: Nonces, claim: &Claim) {
         let unproven = self
             .workers
@@ -172,7 +172,7 @@ impl Pool {
         self.complete(now, id);
     }
 
-    /// Starts a check of one of the sixteen pieces of a range.
+    /// Starts a spot check of one of a range's sixteen subranges.
     fn check(&mut self, worker: WorkerId, job: JobId, nonces: Nonces, claim: &Claim) {
         let at = self.prng.index(PIECES);
         let is_small = nonces.count() <= u128::from(self.config.check_whole_nonces);
@@ -250,7 +250,7 @@ impl Pool {
         self.schedule(now);
     }
 
-    /// Ends a worker's work and takes back all credit that it has in unfinished jobs.
+    /// Drops a worker, and revokes all its credit in unfinished jobs.
     fn distrust(&mut self, now: Instant, worker: WorkerId, reason: DropReason) {
         self.counters.caught += 1;
         if self.remove_worker(worker).is_some() {
@@ -305,7 +305,7 @@ impl Pool {
     }
 }
 
-/// A set of ranges without one that lies in it.
+/// The set of `ranges` minus `gone`, which lies within one of them.
 fn without(ranges: &[Nonces], gone: Nonces) -> crate::nonces::NonceSet {
     let mut parts = Vec::new();
     for range in ranges {

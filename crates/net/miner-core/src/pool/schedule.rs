@@ -14,12 +14,11 @@ use crate::pool::job::{Chunk, Owner, weight};
 use crate::pool::worker::{Range, Worker, as_number, hashes_in};
 use crate::pool::{Action, JobId, Pool, RangeId, WorkerId};
 
-/// How many workers may hold the same chunk when one after the other is late, as long as
-/// there is something else to do.
+/// The limit on workers that hold one hedged chunk, while other work remains.
 const HOLDERS_MAX: usize = 4;
 
 impl Pool {
-    /// Hands out ranges until every worker has enough or nothing is left.
+    /// Assigns ranges until every worker has enough or none are left.
     pub(crate) fn schedule(&mut self, now: Instant) {
         if self.workers.is_empty() || self.jobs.is_empty() {
             return;
@@ -32,7 +31,7 @@ impl Pool {
         self.try_suspects(now, &order);
     }
 
-    /// Assigns the chunks that no worker has.
+    /// Assigns the unassigned chunks.
     fn hand_out(&mut self, now: Instant, order: &[JobId]) {
         let mut order = order.iter().copied().peekable();
         let mut no_header_worker = false;
@@ -98,8 +97,8 @@ impl Pool {
         speeds.sum::<f64>().max(1.0)
     }
 
-    /// How many nonces of a job to give to a worker: what takes it the chosen time, but less
-    /// near the end of the job, so that all workers come to it together.
+    /// The size of a worker's next range: enough for the target duration, but smaller near the end
+    /// of the job, so that all workers finish together.
     fn chunk_nonces(&self, worker: WorkerId, job: JobId) -> u128 {
         let weight = self.jobs[&job].weight();
         let todo = self.jobs[&job].todo.count();
@@ -118,8 +117,7 @@ impl Pool {
         hashes.div_ceil(weight)
     }
 
-    /// The worker that runs out of work first, among those that have too little. Suspects
-    /// come last.
+    /// Of the workers that need more work, the one that runs out first. Suspects come last.
     fn hungriest(&self, now: Instant, job: JobId) -> Option<WorkerId> {
         let job = &self.jobs[&job];
         let hungry = self.workers.iter().filter(|(_, worker)| {
@@ -135,13 +133,13 @@ impl Pool {
         first.map(|(id, _)| *id)
     }
 
-    /// Whether a worker can be asked for this.
+    /// Whether a worker supports a problem.
     fn takes(&self, worker: &Worker, problem: Problem) -> bool {
         planted!(self.config, HeadersToAll) || worker.takes.includes(problem)
     }
 
-    /// Whether an original, which doesn't say what it answers, holds a range of this message that
-    /// shares nonces with these: one result could then be of both.
+    /// Whether an original worker, whose results have no range id, holds a range of this message
+    /// that overlaps these nonces. A result would then be ambiguous.
     fn confuses(
         &self,
         worker: &Worker,
@@ -160,7 +158,7 @@ impl Pool {
         nonces.any(|new| same.iter().any(|held| held.meets(new)))
     }
 
-    /// Whether a worker has less than two ranges, or some that are over soon. A suspect gets
+    /// Whether a worker has fewer than two ranges, or will finish its ranges soon. A suspect gets
     /// one at a time.
     fn is_hungry(&self, worker: &Worker) -> bool {
         if worker.is_suspect {
@@ -174,13 +172,13 @@ impl Pool {
                 && self.seconds_held(worker) < span)
     }
 
-    /// How long a worker needs for all that it holds.
+    /// The estimated time for a worker to finish all its ranges.
     fn seconds_held(&self, worker: &Worker) -> f64 {
         let counts = worker.queue.iter().map(|range| self.ranges[range].hashes);
         as_number(counts.sum()) / worker.speed_or(&self.config)
     }
 
-    /// Since when a worker works on its first range.
+    /// When a worker started its first queued range.
     fn started(&self, worker: &Worker) -> Option<Instant> {
         let front = worker.queue.front()?;
         Some(self.ranges[front].assigned.max(worker.last_result))
@@ -191,7 +189,7 @@ impl Pool {
         started.map_or(0.0, |started| now.since(started).as_secs_f64())
     }
 
-    /// Gives a chunk to a worker.
+    /// Assigns a chunk to a worker.
     fn assign(&mut self, now: Instant, worker: WorkerId, job: JobId, chunk: u64) {
         let id = RangeId::new(self.fresh_id());
         let job_state = self.jobs.get_mut(&job).expect("the caller has it");
@@ -223,8 +221,7 @@ impl Pool {
         self.counters.assigned += 1;
     }
 
-    /// Takes a range back from a worker, because its work is done or not wanted any more.
-    /// The caller sees to the chunk.
+    /// Revokes a range that is done or no longer needed. The caller updates the chunk.
     pub(crate) fn cancel(&mut self, now: Instant, id: RangeId) {
         let Some(range) = self.ranges.get_mut(&id) else {
             return;
@@ -253,7 +250,7 @@ impl Pool {
         }
     }
 
-    /// A worker doesn't hold a range any more: its chunk is free if no other worker has it.
+    /// Releases a worker's hold on a chunk, which becomes unassigned if it has no other holder.
     pub(crate) fn release(&mut self, range: &Range) {
         let Some((job, chunk)) = range.work else {
             return;
@@ -278,7 +275,7 @@ impl Pool {
         }
     }
 
-    /// Takes all ranges of a job back.
+    /// Revokes all ranges of a job.
     pub(crate) fn take_back(&mut self, now: Instant, id: JobId) {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
@@ -293,8 +290,8 @@ impl Pool {
         }
     }
 
-    /// Takes back what waits at workers of ours behind what they work on, as far as a new job
-    /// is more urgent.
+    /// Revokes the queued ranges of Kontiki workers that are less urgent than a new job. Running
+    /// ranges are not preempted.
     pub(crate) fn preempt_for(&mut self, now: Instant, job: JobId) {
         let order = self.order();
         let place = |id: JobId| order.iter().position(|other| *other == id);
@@ -340,7 +337,7 @@ impl Pool {
         Some(started.after(Duration::from_secs_f64(late.min(1e9))))
     }
 
-    /// Suspects the workers that take too long, and thinks less of their speed.
+    /// Marks overdue workers as suspect, and lowers their speed estimates.
     pub(crate) fn mark_suspects(&mut self, now: Instant) {
         let due = |worker: &Worker| self.suspect_at(worker).is_some_and(|at| at <= now);
         let late = self.workers.iter().filter(|(_, worker)| due(worker));
@@ -355,8 +352,7 @@ impl Pool {
         }
     }
 
-    /// Hands chunks that only suspects hold to one more worker each, if fewer than so many
-    /// have them.
+    /// Hedges each chunk that only suspects hold on one more worker, up to `holders_max` holders.
     fn hedge(&mut self, now: Instant, order: &[JobId], holders_max: usize) {
         if !self.workers.values().any(|worker| worker.is_suspect) {
             return;

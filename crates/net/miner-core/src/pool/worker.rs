@@ -12,24 +12,24 @@ use crate::message::Takes;
 use crate::nonces::Nonces;
 use crate::pool::{JobId, RangeId, WorkerId};
 
-/// A range in a worker's hands.
+/// A range assigned to a worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Range {
     pub(crate) worker: WorkerId,
-    /// What is hashed with the nonces, as the worker was told and as it is hashed.
+    /// The data to hash, as sent to the worker and in its prepared form.
     pub(crate) message: Arc<str>,
     pub(crate) puzzle: Arc<Puzzle>,
     pub(crate) nonces: Nonces,
-    /// What it costs, in hashes of messages.
+    /// Its cost, in message hashes.
     pub(crate) hashes: u128,
-    /// The job and the chunk of it; `None` if it is no longer needed and an original worker,
-    /// which can't be told, still answers it.
+    /// The job and its chunk; `None` if the range is no longer needed, but an original worker,
+    /// which does not support cancellation, will still answer it.
     pub(crate) work: Option<(JobId, u64)>,
     pub(crate) assigned: Instant,
 }
 
 impl Range {
-    /// Whether this can be what was found in it.
+    /// Whether a result's nonce is in this range and has the claimed hash.
     pub(crate) fn explains(&self, best: Best) -> bool {
         self.nonces.contains(best.nonce) && self.puzzle.hash(best.nonce) == best.hash
     }
@@ -38,14 +38,14 @@ impl Range {
 /// A worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Worker {
-    /// Whether it is one of ours, which understands ids and cancellation.
+    /// Whether it is a Kontiki worker, which supports range ids and cancellation.
     pub(crate) extended: bool,
     pub(crate) takes: Takes,
-    /// Hashes of messages per second.
+    /// Message hashes per second.
     pub(crate) speed: Option<f64>,
-    /// What it holds, in the order in which it works.
+    /// Its assigned ranges, in execution order.
     pub(crate) queue: VecDeque<RangeId>,
-    /// When it last had nothing to do or finished something.
+    /// When it was last idle or finished a range.
     pub(crate) last_result: Instant,
     /// The start of a stretch of uninterrupted work, and the hashes done since.
     window: (Instant, u128),
@@ -79,14 +79,13 @@ impl Worker {
         self.speed.unwrap_or(guess)
     }
 
-    /// It begins to work, or what it worked on was taken from it: its speed is measured from
-    /// here.
+    /// Restarts the speed measurement, when it starts working or its running range is revoked.
     pub(crate) const fn begin(&mut self, now: Instant) {
         self.last_result = now;
         self.window = (now, 0);
     }
 
-    /// So many hashes were not done after so many seconds.
+    /// Caps the speed estimate, given that `hashes` were not finished within `seconds`.
     pub(crate) fn did_less_than(&mut self, hashes: u128, seconds: f64) {
         if seconds > 0.0 {
             let at_most = (as_number(hashes) / seconds).max(1.0);
@@ -94,12 +93,12 @@ impl Worker {
         }
     }
 
-    /// Learns from a result.
+    /// Updates the speed estimate from a result.
     ///
-    /// The time between two results is no measure: results that arrive together would make
-    /// a worker look infinitely fast. So results are summed over a stretch of some length.
-    /// But between its request and its result a range was hashed, however short that was: a
-    /// worker that was late once and gets only small ranges shows by it that it is fast.
+    /// The interval between two results is unreliable: results that arrive together would suggest
+    /// an infinite speed. They are therefore summed over a window. The time from assignment to
+    /// result also gives a lower bound, which lets a worker that was late once, and gets only small
+    /// ranges, recover its estimate.
     pub(crate) fn learn(&mut self, now: Instant, config: &Config, range: &Range) {
         let hashes = range.hashes;
         let whole = now.since(range.assigned).as_secs_f64();
@@ -126,7 +125,7 @@ impl Worker {
     }
 }
 
-/// A count as a number to calculate with.
+/// Converts a count to `f64`.
 #[expect(clippy::cast_precision_loss, reason = "for estimates")]
 pub(crate) fn as_number(count: u128) -> f64 {
     count as f64

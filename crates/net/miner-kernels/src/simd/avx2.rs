@@ -96,7 +96,7 @@ fn count_from(base: u32) -> V {
     add(splat(base), _mm256_setr_epi32(0, 1, 2, 3, 4, 5, 6, 7))
 }
 
-/// One bit for each lane of `a` that is at most that of `b`, without sign.
+/// A bitmask of the lanes in which `a <= b`, unsigned.
 #[target_feature(enable = "avx2")]
 #[inline]
 fn at_most(a: V, b: V) -> u32 {

@@ -16,7 +16,7 @@ type V = __m512i;
 const XOR: i32 = 0x96;
 /// `a ? b : c`.
 const SELECT: i32 = 0xca;
-/// Two of three.
+/// The majority of three bits.
 const MAJORITY: i32 = 0xe8;
 
 #[target_feature(enable = "avx512f,avx512bw")]
@@ -85,7 +85,7 @@ fn count_from(base: u32) -> V {
     add(splat(base), counting)
 }
 
-/// One bit for each lane of `a` that is at most that of `b`, without sign.
+/// A bitmask of the lanes in which `a <= b`, unsigned.
 #[target_feature(enable = "avx512f,avx512bw")]
 #[inline]
 fn at_most(a: V, b: V) -> u32 {

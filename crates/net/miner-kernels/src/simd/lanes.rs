@@ -1,8 +1,9 @@
-//! The rounds for one nonce in each lane of a vector.
+//! The SHA-256 rounds, with one nonce in each lane of a vector.
 //!
-//! A macro rather than a generic function: a function may use instructions only if it is
-//! itself marked with them, and neither a trait's method nor `#[inline(always)]` can be.
-//! The module that uses it names its vector `V` and defines its arithmetic.
+//! This is a macro rather than a generic function, because a function may use an instruction set
+//! only if it has the `target_feature` attribute, which neither a trait method nor an
+//! `#[inline(always)]` function can have. The calling module names its vector type `V` and defines
+//! its arithmetic.
 
 /// Repeats a macro for 0 to 15.
 macro_rules! sixteen {
@@ -28,10 +29,10 @@ macro_rules! sixteen {
 
 /// Defines `minimum` and `grind` in terms of a vector of `$lanes` words.
 ///
-/// `minimum` is compiled once for each entry of `words`: a suffix that begins in one of these
-/// words makes the words from the first to the last vary. The fewer words an entry takes
-/// together, the more of the first rounds and of the schedule are settled: one word each is
-/// 7 % faster than four, and four times the code.
+/// `minimum` is compiled once for each entry of `words`: a suffix that begins in one of these words
+/// makes the words from the first to the last vary. The fewer words an entry groups, the more of
+/// the first rounds and of the schedule is precomputed: one word per entry is 7 % faster than four,
+/// at four times the code size.
 macro_rules! lanes_kernel {
     (
         $(#[$features:meta])*
@@ -131,7 +132,7 @@ macro_rules! lanes_kernel {
             v
         }
 
-        /// The words of a plan in every lane.
+        /// Broadcasts the words of a plan to every lane.
         $(#[$features])*
         #[inline]
         fn splat_all<const N: usize>(words: &[u32; N]) -> [V; N] {

@@ -1,7 +1,7 @@
-//! Any CPU: one nonce at a time, with all that the plan of a block saves.
+//! The portable kernel: one nonce at a time, using the block's precomputed plan.
 //!
-//! Four nonces in arrays were tried: the compiler makes scalar code of them all the same,
-//! and slower by three because it runs out of registers.
+//! Four nonces in arrays are three times slower: the compiler still emits scalar code, and runs out
+//! of registers.
 
 use crate::bitcoin::Grind;
 use crate::cmu::{Best, Run};
@@ -43,7 +43,7 @@ const fn count_from(base: u32) -> V {
     base
 }
 
-/// One bit if `a` is at most `b`.
+/// 1 if `a <= b`, otherwise 0.
 fn at_most(a: V, b: V) -> u32 {
     u32::from(a <= b)
 }

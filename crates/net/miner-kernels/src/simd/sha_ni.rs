@@ -1,8 +1,8 @@
-//! The CPU's SHA instructions: four rounds take two instructions, each of which waits
-//! for the one before it. Four independent nonces are interleaved to fill the wait.
+//! SHA-NI: four rounds take two instructions, each of which depends on the previous one. Four
+//! independent nonces are interleaved to hide that latency.
 //!
-//! The instructions keep the state as two vectors, `abef` and `cdgh` (most significant word
-//! first), and take words and constants four at a time.
+//! The instructions keep the state as two vectors, `abef` and `cdgh` (most significant word first),
+//! and take words and constants four at a time.
 
 use core::arch::x86_64::*;
 
@@ -135,8 +135,8 @@ pub(super) fn minimum(run: &Run, best: Option<Best>) -> Option<Best> {
     }
 }
 
-/// Where the two words of a suffix go within a vector of four words that begins at word
-/// `quad`, when the suffix begins at `word`: a shuffle that leaves the rest zero.
+/// A shuffle mask that places the two words of a suffix, which begins at `word`, in the four-word
+/// vector that begins at word `quad`, and zeroes the rest.
 #[target_feature(enable = "sha,avx")]
 #[inline]
 fn placement(word: usize, quad: usize) -> __m128i {
@@ -229,7 +229,7 @@ fn bottoms(hash: &Halfs) -> __m128i {
     _mm_unpacklo_epi64(_mm_unpacklo_epi32(a, b), _mm_unpacklo_epi32(c, d))
 }
 
-/// The block that hashes a digest once more, from the digest in the form of the rounds.
+/// The block for the second hash, built from the first digest in `abef`/`cdgh` layout.
 #[target_feature(enable = "sha,avx")]
 #[inline]
 fn second_block(hash: Halves, padding: &[__m128i; 4]) -> [__m128i; 4] {

@@ -2,15 +2,13 @@
 //!
 //! `pool SECONDS ROUNDS` prints lines of JSON, which `cargo xtask bench miner` reads:
 //!
-//! * `efficiency`: two workers of one thread each do a job through a server that is 50 ms away (a
-//!   relay in this process holds every datagram back for 25 ms each way, in order). The same
-//!   number of nonces is hashed by two threads that call the kernel and nothing else. A line for
-//!   each round.
-//! * `latency`: how long small jobs take when the pool has nothing else to do, and when it has a
-//!   huge one.
-//! * `fairness`: how long a job takes when another client has twenty like it in the pool.
-//! * `killed`: how long a job takes when a worker, or the server, is killed halfway (processes of
-//!   their own, without the relay), and what it would take if that cost nothing.
+//! * `efficiency`: two single-threaded workers run a job through a server with an RTT of 50 ms (a
+//!   relay in this process delays every datagram by 25 ms each way, in order). The baseline is two
+//!   threads that hash as many nonces by calling the kernel directly. One line per round.
+//! * `latency`: the response time of small jobs in an idle pool, and in one with a huge job.
+//! * `fairness`: the response time of a job while another client has twenty like it in the pool.
+//! * `killed`: the duration of a job when a worker, or the server, is killed halfway (separate
+//!   processes, without the relay), and its ideal duration with instant recovery.
 #![expect(clippy::print_stdout, reason = "it prints what it measured")]
 
 mod processes;
@@ -30,10 +28,10 @@ use tokio::task::JoinHandle;
 
 const WORKERS: u64 = 2;
 const MESSAGE: &str = "what does the distance cost";
-/// Small jobs that are measured, and the part of a second that one takes both workers.
+/// The number of small jobs measured, and the fraction of a second that one takes both workers.
 const SMALL_JOBS: usize = 15;
 const SMALL_PART: u64 = 5;
-/// Jobs of the client that has many.
+/// The number of jobs that the competing client submits.
 const MANY_JOBS: u64 = 20;
 
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -73,7 +71,7 @@ impl Pool {
         Kernel::fastest(Problem::Cmu)
     }
 
-    /// Has a job of so many nonces done, and says how long it took.
+    /// Runs a job of `nonces` nonces, and returns its duration.
     pub(crate) async fn job(&self, nonces: u64, key: Option<String>) -> Result<Duration, Failure> {
         let job = Job {
             server: self.server,
@@ -131,7 +129,7 @@ impl Pool {
         Ok(())
     }
 
-    /// The median of some small jobs, one after the other.
+    /// The median duration of several sequential small jobs.
     async fn small_jobs(&self, nonces: u64) -> Result<f64, Failure> {
         let mut times = Vec::new();
         for _ in 0..SMALL_JOBS {
@@ -141,7 +139,7 @@ impl Pool {
         Ok(times[SMALL_JOBS / 2].as_secs_f64())
     }
 
-    /// One client asks for many jobs over one connection, then another for one.
+    /// One client submits many jobs over one connection, and then another submits one.
     async fn fairness(&self) -> Result<(), Failure> {
         let nonces = raw_speed(self.kernel()) * WORKERS / SMALL_PART;
         let alone = self.job(nonces, None).await?.as_secs_f64();
@@ -210,7 +208,7 @@ pub(crate) fn raw_speed(kernel: Kernel) -> u64 {
     nonces * 1_000_000 / micros.max(1)
 }
 
-/// How long threads take that do nothing but hash.
+/// The baseline: the time that threads take to call the kernel directly.
 pub(crate) fn raw(kernel: Kernel, nonces: u64) -> Duration {
     let start = Instant::now();
     std::thread::scope(|scope| {

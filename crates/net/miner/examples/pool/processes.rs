@@ -1,4 +1,4 @@
-//! Servers and workers as processes of their own, which can be killed: this program once more,
+//! Runs servers and workers as child processes that can be killed, by re-executing this program
 //! with other arguments.
 
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ fn lsp_config() -> lsp::Config {
     config
 }
 
-/// What this program does as `pool server ADDR DIR`.
+/// The subcommand `pool server ADDR DIR`.
 pub(crate) async fn serve(listen: SocketAddr, dir: String) -> Result<(), Failure> {
     let store = Store::open(&Location::Directory(dir.into())).await?;
     let server = Server::bind(ServerConfig {
@@ -38,7 +38,7 @@ pub(crate) async fn serve(listen: SocketAddr, dir: String) -> Result<(), Failure
     Ok(server.run(std::future::pending()).await?)
 }
 
-/// What this program does as `pool worker ADDR`.
+/// The subcommand `pool worker ADDR`.
 pub(crate) async fn work(server: SocketAddr) -> Result<(), Failure> {
     let config = WorkerConfig {
         server,
@@ -62,8 +62,7 @@ async fn server(listen: &str, dir: &str) -> Result<(Child, SocketAddr), Failure>
     Ok((child, line.ok_or("the server ended")?.parse()?))
 }
 
-/// Prints what a job takes longer when one of two workers is killed halfway, and when the
-/// server is.
+/// Prints a job's extra duration when one of two workers is killed halfway, and when the server is.
 pub(crate) async fn kills(seconds: u64) -> Result<(), Failure> {
     let dir = std::env::temp_dir().join(format!("miner-pool-{}", std::process::id()));
     let result = kills_in(&dir.display().to_string(), seconds).await;

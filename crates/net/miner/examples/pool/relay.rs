@@ -1,4 +1,4 @@
-//! A link of 50 ms between a worker and the server: a relay that holds every datagram back.
+//! A relay that delays every datagram, to simulate an RTT of 50 ms between a worker and the server.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ const ONE_WAY: Duration = Duration::from_millis(25);
 /// The most datagrams in flight in one direction of one connection.
 const IN_FLIGHT_MAX: usize = 10_000;
 
-/// A socket that passes datagrams between one client and the server, late and in order.
+/// Starts a socket that relays datagrams between one client and the server, delayed and in order.
 pub(crate) async fn relay(server: SocketAddr) -> Result<SocketAddr, Failure> {
     let near = Arc::new(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?);
     let far = Arc::new(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?);
@@ -42,7 +42,7 @@ pub(crate) async fn relay(server: SocketAddr) -> Result<SocketAddr, Failure> {
     Ok(address)
 }
 
-/// Reads datagrams and says when they may go on.
+/// Reads datagrams, and queues each with its release time.
 async fn hold(from: Arc<UdpSocket>, to: mpsc::Sender<(Instant, Vec<u8>)>) {
     let mut buffer = vec![0; 65_536];
     while let Ok(length) = from.recv(&mut buffer).await {

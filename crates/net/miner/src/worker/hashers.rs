@@ -1,10 +1,9 @@
-//! Threads that hash ranges, in the order in which they came.
+//! A thread pool that hashes ranges in FIFO order.
 //!
-//! A range is done in slices, which the threads take one after the other. When the slices of
-//! a range are all taken, free threads begin with the next range: none waits at the end of a
-//! range for the others. A range of which a nonce ends the search is done at once. Results of
-//! ranges without an id are handed out in the order of the ranges, because that is how an
-//! original server tells them apart.
+//! A range is split into slices, which the threads claim in turn. Once all its slices are claimed,
+//! idle threads start on the next range instead of waiting for the others. A range finishes early
+//! if one of its nonces solves the puzzle. Results of ranges without an id are emitted in the order
+//! of the ranges, because an original server identifies them by order.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
@@ -16,10 +15,10 @@ use miner_core::limits::PIECES;
 use miner_kernels::{Best, Kernel, Puzzle};
 use tokio::sync::mpsc;
 
-/// Nonces of a slice: some milliseconds, so that a range that is taken back costs little.
+/// The nonces in a slice: a few milliseconds of work, so that a cancelled range wastes little.
 const SLICE_NONCES: u128 = 1 << 18;
 
-/// Results that wait to be sent at most; then the threads wait.
+/// The limit on unsent results. Beyond it, the threads block.
 const RESULTS_MAX: usize = 256;
 
 /// A range to hash.
@@ -27,24 +26,24 @@ const RESULTS_MAX: usize = 256;
 pub(super) struct Work {
     id: Option<u64>,
     puzzle: Arc<Puzzle>,
-    /// What no thread has taken yet: which piece, and what is left of it.
+    /// The unclaimed work: each subrange's index and remaining nonces.
     left: VecDeque<(usize, Nonces)>,
-    /// Slices that threads have.
+    /// The number of slices being hashed.
     taken: usize,
-    /// The best of each piece that has nonces.
+    /// The best result of each non-empty subrange.
     bests: [Option<Best>; PIECES],
     is_small: bool,
-    /// What ends the search.
+    /// A result that solves the puzzle.
     solution: Option<Best>,
 }
 
-/// The best of a range.
+/// The result of a range.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) id: Option<u64>,
     pub(super) best: Best,
-    /// The smallest hash of each piece; empty for a range of fewer nonces than pieces, and
-    /// for one that was not hashed to its end because the search is over.
+    /// The smallest hash of each subrange. Empty if the range has fewer nonces than subranges, or
+    /// finished early with a solution.
     pub(super) minima: Vec<u64>,
 }
 
@@ -62,7 +61,7 @@ impl Work {
         }
     }
 
-    /// What is found when every slice is done, or the search is over.
+    /// The result, once every slice is done or the puzzle is solved.
     fn found(&self) -> Option<Found> {
         let solved = self.solution.map(|best| Found {
             id: self.id,
@@ -91,7 +90,7 @@ impl Work {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// With the number of each, by which threads find it again.
+    /// The queued ranges, each with the number by which threads refer to it.
     works: VecDeque<(u64, Work)>,
     next: u64,
     is_closed: bool,
@@ -101,18 +100,18 @@ struct Queue {
 struct Shared {
     queue: Mutex<Queue>,
     changed: Condvar,
-    /// Held from when results are due until they are sent: those of another thread come after.
+    /// Held from collecting results until they are sent, which keeps them in order across threads.
     sending: Mutex<()>,
 }
 
-/// Threads that hash. They end when this is dropped.
+/// The hashing threads. They exit when this is dropped.
 #[derive(Debug)]
 pub(super) struct Hashers {
     shared: Arc<Shared>,
 }
 
 impl Hashers {
-    /// Starts the threads; the results come out of the receiver.
+    /// Starts the threads, and returns the receiver for their results.
     pub(super) fn start(
         kernel: Kernel,
         threads: NonZeroUsize,
@@ -130,7 +129,7 @@ impl Hashers {
         Ok((hashers, receiver))
     }
 
-    /// Puts a range at the end.
+    /// Appends a range to the queue.
     pub(super) fn push(&self, work: Work) {
         let mut queue = self.shared.lock();
         let number = queue.next;
@@ -140,7 +139,7 @@ impl Hashers {
         self.shared.changed.notify_all();
     }
 
-    /// Takes a range out, as far as it isn't done.
+    /// Cancels a range, unless it is finished.
     pub(super) fn cancel(&self, id: u64) {
         self.shared
             .lock()
@@ -162,7 +161,7 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a thread does.
+    /// A thread's main loop.
     fn work(&self, kernel: Kernel, results: &mpsc::Sender<Found>) {
         while let Some((number, puzzle, at, slice)) = self.take() {
             let best = puzzle.minimum(kernel, slice.first()..=slice.last());
@@ -178,7 +177,7 @@ impl Shared {
         }
     }
 
-    /// The next slice; waits for one. Nothing when it is over.
+    /// Waits for the next slice; `None` at shutdown.
     fn take(&self) -> Option<(u64, Arc<Puzzle>, usize, Nonces)> {
         let mut queue = self.lock();
         loop {
@@ -203,7 +202,7 @@ impl Shared {
         }
     }
 
-    /// Notes the best of a slice; returns the results that are due.
+    /// Records a slice's best result, and returns the results that are ready to send.
     fn finish(&self, number: u64, at: usize, best: Option<Best>) -> Vec<Found> {
         let mut queue = self.lock();
         let works = &mut queue.works;
@@ -261,7 +260,7 @@ mod tests {
         }
     }
 
-    /// Ranges this small are done by several threads at the same moment.
+    /// Several threads finish ranges this small at the same moment.
     #[tokio::test]
     async fn many_small_ranges_are_answered_in_their_order() {
         let threads = NonZeroUsize::new(4).unwrap();

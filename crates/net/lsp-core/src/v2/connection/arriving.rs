@@ -1,7 +1,7 @@
 //! Incoming packets.
 //!
-//! A datagram is parsed in three steps: outer form, cipher, frames. A failure before the cipher has
-//! been verified may come from any sender, and changes only a counter. A failure after it is the
+//! A datagram is processed in three steps: header parsing, decryption, frames. A failure before the
+//! packet is authenticated may come from any sender, and changes only a counter. A later one is the
 //! peer's fault, and ends the connection.
 
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::v2::packet::{self, Offer, PROOF_BYTES, Params, PathId, ServerParams};
 use crate::v2::receive_stream::Piece;
 use crate::v2::state::{State, Trigger};
 
-/// A data packet before its cipher is passed.
+/// A data packet before decryption.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrived<'a> {
     pub(crate) from: SocketAddr,
@@ -29,15 +29,15 @@ pub(crate) struct Arrived<'a> {
     pub(crate) odd: bool,
     pub(crate) header: &'a [u8],
     pub(crate) sealed: &'a [u8],
-    /// Whether there is room for data in what all connections may hold together.
+    /// Whether the endpoint's memory limit leaves room for its data.
     pub(crate) room: bool,
 }
 
-/// The peer broke the protocol under its own keys.
+/// A protocol violation by the authenticated peer.
 struct Violation;
 
-/// The server's end: answers an offer. What it keeps is bounded, and the answer is the only
-/// thing that it sends before the client came back.
+/// Creates the server side in response to an offer. Its state is bounded, and it sends nothing but
+/// the Accept until the client replies.
 // spec: LSP2-3.1 LSP2-3.4
 #[expect(clippy::too_many_arguments, reason = "all that an answer depends on")]
 pub(crate) fn accept(
@@ -87,7 +87,7 @@ pub(crate) fn accept(
 }
 
 impl Connection {
-    /// The client's end: offers version 2.
+    /// Creates the client side, which offers version 2.
     // spec: LSP2-3.1
     pub(crate) fn connect(
         config: ValidConfig,
@@ -123,19 +123,19 @@ impl Connection {
         connection
     }
 
-    /// Takes an answer of version 1 that doesn't repeat our number.
+    /// Handles a version 1 reply that does not echo our initial sequence number.
     pub(crate) fn hear_unnumbered(&mut self) {
         self.hear();
         self.events.push_back(Event::Unnumbered);
     }
 
-    /// Takes a datagram of version 1 from the server while the offer is in flight: no
-    /// answer to it, but a sign of life.
+    /// Handles a version 1 datagram from the server while the offer is in flight. It is not a
+    /// reply, but shows that the server is alive.
     pub(crate) fn hear(&mut self) {
         self.clock.hear();
     }
 
-    /// Takes a Connect again: our answer was lost.
+    /// Handles a repeated Connect: our Accept was lost.
     // spec: LSP2-3.3
     pub(crate) fn on_connect_again(&mut self) {
         match self.hello.as_deref_mut() {
@@ -144,7 +144,7 @@ impl Connection {
         }
     }
 
-    /// Takes the server's demand for proof of our address.
+    /// Handles a Retry, the server's request for address validation.
     // spec: LSP2-3.7
     pub(crate) fn on_retry(&mut self, now: Instant, from: SocketAddr, bytes: &[u8]) {
         match self.hello.as_deref_mut() {
@@ -164,7 +164,7 @@ impl Connection {
         }
     }
 
-    /// Takes the server's half of the handshake.
+    /// Handles the server's handshake message.
     // spec: LSP2-3.2
     pub(crate) fn on_accept(&mut self, now: Instant, from: SocketAddr, message: &[u8]) {
         let pinned = self.config.keys.server;
@@ -214,7 +214,7 @@ impl Connection {
         self.shift(Trigger::Established);
     }
 
-    /// Takes a reset, which must prove that it is the server's.
+    /// Handles a stateless reset, which must carry the server's token.
     // spec: LSP2-7.4
     pub(crate) fn on_reset(&mut self, proof: &[u8; PROOF_BYTES]) {
         let known = self.reset_proof.as_ref();
@@ -225,7 +225,7 @@ impl Connection {
         }
     }
 
-    /// Takes a data packet; `plain` is a buffer to decrypt into.
+    /// Handles a data packet; `plain` is the decryption buffer.
     // spec: LSP2-3.5 LSP2-5.1
     pub(crate) fn on_data(
         &mut self,
@@ -282,8 +282,8 @@ impl Connection {
         }
     }
 
-    /// Takes a packet's frames; whether it wants an answer, or `None` when it is dropped for
-    /// want of room.
+    /// Handles a packet's frames. Returns whether it is ack-eliciting, or `None` if it is dropped
+    /// for lack of buffer space.
     fn take_frames(
         &mut self,
         now: Instant,
@@ -325,7 +325,7 @@ impl Connection {
         Ok(Some(eliciting))
     }
 
-    /// Takes a piece of the stream; whether it was taken.
+    /// Handles a stream frame. Returns whether it was accepted.
     fn on_piece(&mut self, offset: u64, bytes: &[u8]) -> Result<bool, Violation> {
         if self.state.is_over() {
             return Ok(true);
@@ -400,7 +400,7 @@ impl Connection {
         self.finish(Trigger::PeerClosed, reason);
     }
 
-    /// Whether a Connect is the one that this connection came from.
+    /// Whether a Connect is the one that created this connection.
     pub(crate) fn is_of(&self, isn: SeqNum, client: PathId) -> bool {
         self.side == Side::Server && self.isn == isn && self.peer == client
     }

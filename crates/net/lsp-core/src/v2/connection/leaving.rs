@@ -15,9 +15,10 @@ use crate::v2::recovery::{Flight, PIECES_MAX};
 use crate::v2::state::State;
 use crate::wire;
 
-/// Probe timeouts in a row after which packets are short: the path may have become so.
+/// After this many consecutive probe timeouts, packets fall back to the base size, since the path
+/// MTU may have shrunk.
 const SHORT_AFTER_PROBES: u32 = 2;
-/// A packet with a challenge and a response.
+/// The size of a packet with a challenge and a response.
 pub(super) const PATH_PACKET_BYTES: usize = DATA_OVERHEAD + 18;
 
 /// A packet that is being written.
@@ -25,7 +26,7 @@ struct Draft {
     number: u64,
     start: usize,
     body: usize,
-    /// Where the frames must end.
+    /// The buffer offset at which the frames must end.
     end: usize,
     flight: Flight,
     eliciting: bool,
@@ -33,14 +34,14 @@ struct Draft {
 }
 
 impl Draft {
-    /// What is left for frames.
+    /// The space left for frames.
     const fn room(&self, buffer: &[u8]) -> usize {
         self.end.saturating_sub(buffer.len())
     }
 }
 
 impl Connection {
-    /// Appends the next datagram to a buffer; where it goes.
+    /// Appends the next datagram to a buffer, and returns its destination.
     pub(crate) fn poll_transmit(
         &mut self,
         now: Instant,
@@ -60,7 +61,7 @@ impl Connection {
         sent.then_some(self.remote)
     }
 
-    /// Begins a packet of at most so many bytes.
+    /// Begins a packet of at most `bytes` bytes.
     fn draft(&mut self, now: Instant, bytes: usize, buffer: &mut Vec<u8>) -> Option<Draft> {
         let number = self.recovery.next_number();
         let every = self.config.key_update_packets;
@@ -80,7 +81,7 @@ impl Connection {
         })
     }
 
-    /// Ends a packet: encrypts it and takes note of it.
+    /// Finishes a packet: encrypts it and records it as sent.
     fn dispatch(&mut self, now: Instant, mut draft: Draft, buffer: &mut Vec<u8>) {
         let (sealer, _) = self.keys.as_ref().expect("a draft was begun with keys");
         sealer.seal(draft.number, buffer, draft.start, draft.body);
@@ -97,7 +98,7 @@ impl Connection {
         }
     }
 
-    /// Sends the packet that tells the peer that the connection has ended, if one is due.
+    /// Sends the packet that notifies the peer of the connection's end, if one is due.
     fn send_final_packet(&mut self, now: Instant, buffer: &mut Vec<u8>) -> Option<SocketAddr> {
         if !core::mem::take(&mut self.due.final_packet) {
             return None;
@@ -112,8 +113,8 @@ impl Connection {
         Some(self.remote)
     }
 
-    /// A challenge or a response. They go where no other packet goes, so they don't count
-    /// for the path.
+    /// Sends a path challenge or response. These go to another address than all other packets, so
+    /// they do not count towards the path's estimates.
     // spec: LSP2-7.3
     fn path_packet(&mut self, now: Instant, buffer: &mut Vec<u8>) -> Option<SocketAddr> {
         if let Some((to, word)) = self.response.take() {
@@ -132,7 +133,7 @@ impl Connection {
         Some(to)
     }
 
-    /// How long a packet with data may be now.
+    /// The current size limit of a data packet.
     pub(super) const fn packet_bytes(&self) -> usize {
         if self.recovery.probes() >= SHORT_AFTER_PROBES {
             DATAGRAM_BYTES_BASE
@@ -141,7 +142,7 @@ impl Connection {
         }
     }
 
-    /// Everything else: acknowledgements, data, and what rides along.
+    /// Sends an ordinary packet: acknowledgements, data and piggybacked control frames.
     // spec: LSP2-5.3 LSP2-4.2
     fn main_packet(&mut self, now: Instant, buffer: &mut Vec<u8>) -> bool {
         let bytes = self.packet_bytes();
@@ -196,7 +197,7 @@ impl Connection {
         }
     }
 
-    /// Fills a packet with what the stream has.
+    /// Fills a packet with stream data.
     fn put_pieces(&mut self, draft: &mut Draft, buffer: &mut Vec<u8>) {
         let mut fresh = false;
         for place in 0..PIECES_MAX {
@@ -222,7 +223,7 @@ impl Connection {
         }
     }
 
-    /// The next piece that fits a packet with its head.
+    /// The next stream range that fits the packet together with its frame header.
     fn next_piece(&self, room: usize) -> Option<(Range<u64>, bool)> {
         let repeat = self.config.repeat_bytes_max;
         let whole = frame::stream_head(u64::MAX >> 2, None);
@@ -238,7 +239,7 @@ impl Connection {
         }
     }
 
-    /// A try of a longer datagram.
+    /// Sends a path MTU probe.
     // spec: LSP2-9.2
     fn mtu_probe(&mut self, now: Instant, buffer: &mut Vec<u8>) -> bool {
         if self.state != State::Open {
@@ -263,7 +264,7 @@ impl Connection {
     }
 }
 
-/// The handshake's datagrams; whether one was appended.
+/// Appends a handshake datagram, if one is due. Returns whether it did.
 fn greet(
     hello: &mut Hello,
     now: Instant,

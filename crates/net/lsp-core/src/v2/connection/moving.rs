@@ -1,10 +1,10 @@
 //! Connection migration, with path validation.
 //!
-//! A client's address changes when it changes networks, or when a NAT on its path forgets it. The
-//! server then sees an authentic packet from another address. It may come from the client, or from
-//! an attacker who copied it and was faster. So the server keeps sending to the old address and
-//! sends a challenge to the new one; when the response comes from there, it migrates. Until then
-//! the new address gets at most three times what came from it.
+//! A client's address changes when it changes networks, or after a NAT rebinding. The server then
+//! sees an authentic packet from another address. It may come from the client, or from an attacker
+//! whose copy arrived first. So the server keeps sending to the old address and sends a challenge
+//! to the new one; when the response comes from there, it migrates. Until then it sends the new
+//! address at most three times the bytes received from it.
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -15,10 +15,10 @@ use crate::keys::Random;
 use crate::v2::connection::leaving::PATH_PACKET_BYTES;
 use crate::v2::connection::{Connection, Fate};
 
-/// Challenges before an address is given up.
+/// The number of challenges before path validation fails.
 const CHALLENGES_MAX: u32 = 4;
 
-/// An address that the peer may be at.
+/// A new peer address that is being validated.
 #[derive(Debug)]
 pub(super) struct Candidate {
     pub(super) address: SocketAddr,
@@ -26,7 +26,7 @@ pub(super) struct Candidate {
     /// Challenges sent.
     pub(super) sent: u32,
     next_at: Instant,
-    /// Bytes from there and to there.
+    /// Bytes received from and sent to this address.
     received: usize,
     spent: usize,
 }
@@ -36,7 +36,7 @@ impl Candidate {
         self.next_at
     }
 
-    /// Whether another challenge is within what came from there.
+    /// Whether the anti-amplification limit allows another challenge.
     const fn affords(&self, factor: u32) -> bool {
         let most = self.received.saturating_mul(factor as usize);
         factor == 0 || self.spent + PATH_PACKET_BYTES <= most
@@ -44,7 +44,7 @@ impl Candidate {
 }
 
 impl Connection {
-    /// Takes note of an authenticated packet, the newest so far, from another address.
+    /// Records an authenticated packet, the newest so far, from another address.
     // spec: LSP2-7.3
     pub(super) fn on_elsewhere(
         &mut self,
@@ -85,7 +85,7 @@ impl Connection {
         }
     }
 
-    /// Gives up a candidate that doesn't answer, or that we can't afford to ask.
+    /// Abandons a candidate that does not respond, or whose anti-amplification budget is exhausted.
     pub(super) fn tend_candidate(&mut self, now: Instant) {
         let Some(candidate) = &mut self.candidate else {
             return;
@@ -99,7 +99,7 @@ impl Connection {
         }
     }
 
-    /// Takes the answer to a challenge.
+    /// Handles the response to a challenge.
     // spec: LSP2-7.3
     pub(super) fn on_response(&mut self, now: Instant, from: SocketAddr, word: u64) {
         let Some(candidate) = &self.candidate else {

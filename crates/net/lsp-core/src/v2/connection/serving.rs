@@ -49,8 +49,8 @@ impl Connection {
         Ok(payload)
     }
 
-    /// Closes the connection: nothing can be read or written any more. What was written is
-    /// delivered, then the peer is told.
+    /// Closes the connection for reads and writes. Written messages are delivered, and then the
+    /// peer is notified.
     // spec: LSP2-7.1 LSP2-7.2
     pub(crate) fn close(&mut self) -> Result<(), CloseError> {
         if self.state.next(Trigger::CloseRequested).is_none() {
@@ -66,7 +66,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Our own address may have changed: tells the server at once, so that it follows.
+    /// Notifies the server that the local address may have changed, so that it migrates
+    /// immediately.
     // spec: LSP2-7.3
     pub(crate) const fn on_rebound(&mut self) {
         if matches!(self.state, State::Open | State::Draining | State::Closing) {

@@ -34,14 +34,14 @@ fn elsewhere() -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 3], 3))
 }
 
-/// A connection, and what its peer would have.
+/// The connection under test, and its scripted peer's state.
 struct Subject {
     connection: Connection,
     now: Instant,
     random: Random,
     sealer: Sealer,
     opener: Opener,
-    /// The peer's next packet, and one past the subject's latest.
+    /// The peer's next packet number, and one past the subject's latest.
     next: u64,
     seen: u64,
     /// The server's datagram that ends the handshake.
@@ -51,8 +51,8 @@ struct Subject {
 }
 
 impl Subject {
-    /// A quiet connection in a state: all that was due is sent. Where that is possible one
-    /// message is in flight and one can be read.
+    /// A connection in a state, with nothing left to send. Where possible, one message is in flight
+    /// and one is readable.
     fn in_state(state: State) -> Self {
         let side = if state == State::Accepting {
             Side::Server
@@ -167,7 +167,7 @@ impl Subject {
         self.connection.on_timeout(self.now);
     }
 
-    /// Lets a packet of the peer arrive.
+    /// Delivers a packet from the peer.
     fn receive(&mut self, frames: impl FnOnce(&mut Vec<u8>)) {
         let from = self.connection.remote();
         self.receive_from(from, frames);
@@ -209,7 +209,7 @@ impl Subject {
             .on_data(self.now, &arrived, &mut self.random, &mut plain);
     }
 
-    /// All that leaves within the longest delay of an acknowledgement, and all that is said.
+    /// Describes all packets sent within the maximum acknowledgement delay, and all events.
     fn drain(&mut self) -> Vec<String> {
         self.now = self.now.after(self.connection.config.ack_delay_max);
         let mut seen = Vec::new();
@@ -312,7 +312,7 @@ fn outcome<T: core::fmt::Debug, E: core::fmt::Display>(outcome: Result<T, E>) ->
     })
 }
 
-/// Everything that can happen to a connection.
+/// Every input to a connection.
 const INPUTS: [(&str, Input); 29] = [
     ("Accept", |s| {
         s.take_accept();
@@ -414,7 +414,7 @@ const INPUTS: [(&str, Input); 29] = [
     }),
 ];
 
-/// What was counted in between.
+/// Describes the difference between two sets of counters.
 fn counted(before: Stats, after: Stats) -> Option<String> {
     let all = |it: Stats| {
         [
@@ -475,8 +475,8 @@ fn served() -> Subject {
     subject
 }
 
-/// After a change on purpose: `UPDATE_EXPECT=1 cargo test -p lsp-core --lib`, and read the
-/// difference.
+/// After an intended change, run `UPDATE_EXPECT=1 cargo test -p lsp-core --lib` and review the
+/// diff.
 // spec: LSP2-3.2 LSP2-3.3 LSP2-3.5 LSP2-3.7 LSP2-4.1 LSP2-5.1 LSP2-5.4 LSP2-7.1 LSP2-7.2
 // spec: LSP2-7.3 LSP2-7.4 LSP2-7.6
 #[test]
@@ -491,7 +491,7 @@ fn everything_that_can_happen_in_every_state() {
     expect_file!["transitions.txt"].assert_eq(&pages.join("\n"));
 }
 
-/// What follows a message is only looked at when it is read.
+/// The data after a message is checked only once that message is read.
 // spec: LSP2-6.3
 #[test]
 fn a_message_that_is_too_long_ends_the_connection_when_it_is_next() {
@@ -541,7 +541,7 @@ fn a_client_follows_four_demands_of_its_server_each_once() {
     assert_eq!(subject.connection.stats().strays, 3);
 }
 
-/// A server's connection that was asked for another address of its client.
+/// A server's connection that has received a packet from a new client address.
 fn asked() -> Subject {
     let mut subject = served();
     subject.acknowledge_all();

@@ -12,7 +12,7 @@ fn send(recovery: &mut Recovery, now: Instant) {
     recovery.on_sent(now, flight);
 }
 
-/// Acknowledges one packet; how many that shows to be lost.
+/// Acknowledges one packet, and returns the number of losses that this reveals.
 fn acknowledge(recovery: &mut Recovery, now: Instant, packet: u64) -> u64 {
     let mut ranges = Ranges::new();
     ranges.insert(packet..packet + 1);
@@ -25,8 +25,8 @@ fn acknowledge(recovery: &mut Recovery, now: Instant, packet: u64) -> u64 {
     recovery.detect_losses(now, |_| {})
 }
 
-/// On a steady path a packet is lost, and the next but one due for a probe, at the same
-/// moment: nine eighths of a round trip after both were sent.
+/// On a steady path, one packet's loss timer and the probe timeout of the next but one expire
+/// together: 9/8 of an RTT after both were sent.
 // spec: LSP2-10.1 LSP2-10.2
 #[test]
 fn a_probe_that_is_due_with_a_loss_goes_with_it() {
@@ -53,7 +53,7 @@ fn send_packet(recovery: &mut Recovery, now: Instant) {
     recovery.on_sent(now, flight);
 }
 
-/// One that has learnt a rate: a packet a millisecond.
+/// A sender with a rate estimate: one packet per millisecond.
 fn learnt(now: &mut Instant) -> Recovery {
     let mut recovery = Recovery::new(*now, ROUND, Duration::from_secs(1));
     for sent in 1..=200 {
@@ -66,7 +66,7 @@ fn learnt(now: &mut Instant) -> Recovery {
     recovery
 }
 
-/// Woken late, a sender makes up for ten datagrams and no more.
+/// A sender that wakes late catches up by at most ten datagrams.
 // spec: LSP2-10.3
 #[test]
 fn a_late_sender_catches_up_within_bounds() {
@@ -138,7 +138,7 @@ fn a_probe_goes_even_where_nothing_more_fits() {
     assert!(!recovery.permits(due, 1_000_000));
 }
 
-/// Of the latest rounds an eighth counts.
+/// The latest round has a weight of one eighth.
 // spec: LSP2-10.3
 #[test]
 fn the_share_of_losses_is_smoothed() {
@@ -163,7 +163,7 @@ fn the_share_of_losses_is_smoothed() {
     }
 }
 
-/// The first message after a handshake leaves behind a ping, and must not wait for it.
+/// The first message after a handshake follows a ping, and must not wait for the ping's probe.
 // spec: LSP2-10.2
 #[test]
 fn a_probe_takes_along_what_was_sent_after_a_ping() {
@@ -183,7 +183,7 @@ fn a_probe_takes_along_what_was_sent_after_a_ping() {
     recovery.check_invariants();
 }
 
-/// What the probe gave up was acknowledged in another packet, so nothing went out for it.
+/// The probe's data was acknowledged in another packet, so nothing was retransmitted.
 // spec: LSP2-10.2
 #[test]
 fn a_packet_long_after_a_probe_has_its_own_time() {
@@ -215,7 +215,7 @@ fn a_datagram_that_was_too_long_is_no_loss_of_the_paths() {
     }
 }
 
-/// Until then an answer tells that it was only late.
+/// While a lost packet is remembered, its acknowledgement reveals a spurious loss.
 // spec: LSP2-10.1
 #[test]
 fn a_lost_packet_is_remembered_for_four_round_trips() {
