@@ -2,7 +2,7 @@
 
 use cli_base::error::Hint;
 
-/// An error of the compute engine, whose own hint becomes ours.
+/// Converts a MapReduce error, and keeps its advice as the hint.
 pub(crate) fn of_mapreduce(error: mapreduce::Error) -> anyhow::Error {
     let hint = stdx::error::chain(&error)
         .find_map(|error| error.downcast_ref::<mapreduce::Error>()?.advice())

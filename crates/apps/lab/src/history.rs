@@ -22,7 +22,7 @@ pub(crate) const STATES_DEFAULT: u64 = 2_000_000;
 /// are expensive: with thousands of concurrent operations, or long appended values.
 const WORK_PER_STATE: u64 = 250;
 
-/// The check ends after so many undecided keys, because each costs a full search.
+/// The check stops after this many undecided keys, because each costs a full search.
 const UNDECIDED_KEYS_MAX: usize = 3;
 
 /// The longest key or process name in a report.

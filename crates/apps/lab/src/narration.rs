@@ -9,7 +9,7 @@ use stdx::{Instant, NodeId};
 /// The width of wrapped text.
 const COLUMNS: usize = 96;
 
-/// A run with at most so many operations and routine steps is narrated in full.
+/// A run with at most this many operations and routine steps is narrated in full.
 const SHORT_RUN_EVENTS: usize = 40;
 
 /// The number of operations and routine steps that are always narrated before a violation.

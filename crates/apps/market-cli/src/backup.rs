@@ -109,7 +109,7 @@ pub(crate) async fn save(
     Ok(ExitCode::from(u8::from(!is_complete)))
 }
 
-/// Restores a backup into a new data directory. Nothing of it is visible until all of it is there.
+/// Restores a backup into a new data directory, atomically.
 pub(crate) async fn restore(args: RestoreArgs) -> Result<ExitCode> {
     let (place, dir) = (Place::new(&args.from)?, &args.data_dir);
     ensure!(

@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use super::place::PlaceArgs;
 use super::talk::{Talk, hear};
 
-/// How often a purchase is asked for while the market can't be reached, and the time between.
+/// Attempts at a purchase while the market is unreachable, and the delay between them.
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(400);
 
@@ -39,7 +39,7 @@ pub(super) struct EndArgs {
 }
 
 impl EndArgs {
-    /// Who one is to the market: where it calls.
+    /// The client's identity at the market: its callback address.
     fn known_as(&self, listen: &str) -> Result<String> {
         let address = self.address.as_deref().unwrap_or(listen);
         market_core::Party::at(address).with_context(|| {
@@ -191,7 +191,7 @@ struct BuyerLine {
     command: BuyerCommand,
 }
 
-/// Questions for a command that was typed without the rest.
+/// Prompts for a command that was typed without arguments.
 const SELLER_QUESTIONS: &[(&str, &[(&str, &str)])] = &[
     (
         "sell",
@@ -219,7 +219,7 @@ const BUYER_QUESTIONS: &[(&str, &[(&str, &str)])] = &[
     ("rate", &[("", "Item ID"), ("", "Stars (1 to 5)")]),
 ];
 
-/// What came of a command: whether the market did it.
+/// A command's result: whether the market executed it.
 type Done = Result<bool>;
 
 struct Seller {
@@ -262,7 +262,7 @@ impl Seller {
         })
     }
 
-    /// Whether one comes back.
+    /// Whether this seller is already registered.
     async fn is_known(&mut self) -> Result<bool> {
         let asked = pb::DisplaySellerItemsRequest {
             seller_address: self.address.clone(),
@@ -363,7 +363,7 @@ impl Buyer {
         })
     }
 
-    /// Buys once, however often it has to be asked for: an answer can be lost.
+    /// Buys at most once, retrying if a reply is lost.
     async fn buy(&mut self, asked: &pb::BuyItemRequest) -> Result<pb::BuyItemReply> {
         let key: MetadataValue<_> = uuid(random()?).parse()?;
         let mut attempt = 1;
@@ -500,14 +500,14 @@ fn once(done: Done, place: &PlaceArgs) -> Result<ExitCode> {
     })
 }
 
-/// In the interactive program an error isn't the end.
+/// Prints a command's error; the interactive program continues.
 fn said(done: Done, place: &PlaceArgs) {
     if let Err(error) = done {
         cli_base::error::print(&place.explained(error));
     }
 }
 
-/// The seller's word: made once, and kept in a file beside which the program runs.
+/// The seller's secret UUID: generated once, and stored in a file in the working directory.
 fn kept_uuid(address: &str) -> Result<String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '.';
     let name = address.replace(|c| !is_plain(c), "-");

@@ -29,7 +29,8 @@ pub(super) struct PlaceArgs {
 }
 
 impl PlaceArgs {
-    /// The certificates, if there are any. Who listens with them talks to this machine's programs without, too.
+    /// The certificates, if any. A listener that uses them still accepts plaintext from this
+    /// machine.
     pub(super) fn tls(&self) -> Result<Option<Tls>> {
         let dir = self.tls_dir.as_deref();
         let tls = dir.map(|dir| Tls::open(dir, Demand::WherePossible));
@@ -40,22 +41,22 @@ impl PlaceArgs {
         Ok(channel(&self.market, self.tls()?.as_ref())?)
     }
 
-    /// What sellers and buyers talk to.
+    /// A client of the service for sellers and buyers.
     pub(super) fn market(&self) -> Result<MarketClient<Channel>> {
         Ok(MarketClient::new(self.channel()?))
     }
 
-    /// What answers on the market's own machine only.
+    /// A client of the admin service, which accepts only local connections.
     pub(super) fn office(&self) -> Result<OfficeClient<Channel>> {
         Ok(OfficeClient::new(self.channel()?))
     }
 
-    /// What the market answered, or why it could not be asked.
+    /// Unwraps a reply, or explains why the call failed.
     pub(super) fn reached<T>(&self, answer: Result<Response<T>, Status>) -> Result<Response<T>> {
         answer.map_err(|status| self.explained(status.into()))
     }
 
-    /// The same error, with a hint if the market isn't there.
+    /// Adds a hint to the error if the market is unreachable.
     pub(super) fn explained(&self, error: anyhow::Error) -> anyhow::Error {
         // What a market says has no cause here; what went wrong on the way has.
         let is_gone =

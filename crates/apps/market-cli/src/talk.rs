@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 use super::ends::EndArgs;
 use super::words::{ask, split};
 
-/// Lines of input that wait to be obeyed.
+/// Capacity of the queue of input lines.
 const INPUT_MAX: usize = 64;
 
-/// Takes the address where the market calls. Other machines have to encrypt if there is a certificate for it.
+/// Binds the callback address. With a certificate, remote callers must use TLS.
 fn listen(end: &EndArgs, address: &str) -> Result<Ear> {
     let tls = end.place.tls()?.filter(|tls| tls.ends_at().is_some());
     let reach = Reach::of_flags(end.insecure_listen, tls.is_some());
@@ -33,7 +33,7 @@ pub(super) async fn hear(end: &EndArgs, address: &str, view: View) -> Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-/// A conversation on standard input, during which the market may call.
+/// An interactive session on standard input, during which callbacks can arrive.
 pub(super) struct Talk {
     lines: mpsc::Receiver<String>,
     signals: Signals,
@@ -42,7 +42,7 @@ pub(super) struct Talk {
 }
 
 impl Talk {
-    /// Also says where it listens, if the port was left to the system.
+    /// Starts a session. Also returns the listen address, with the port that the system chose.
     pub(super) fn begin(end: &EndArgs, mut address: String, view: View) -> Result<(Self, String)> {
         let ear = listen(end, &address)?;
         if address.ends_with(":0") {
@@ -82,7 +82,7 @@ impl Talk {
         })
     }
 
-    /// The next command; nothing at the end.
+    /// The next command; `None` at the end of the session.
     pub(super) async fn next(
         &mut self,
         prompt: &str,

@@ -26,7 +26,7 @@ pub(super) struct WebArgs {
     pay: Vec<PathBuf>,
 }
 
-/// A provider of payments, as a file names it.
+/// A payment provider's configuration file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ProviderFile {
@@ -37,7 +37,7 @@ struct ProviderFile {
 }
 
 impl WebArgs {
-    /// For `kontiki market demo`: filled, and with play money.
+    /// The settings for `kontiki market demo`: demo data and the play-money provider.
     pub(super) fn for_demo(mut self) -> Result<Option<Web>> {
         self.pay = vec!["demo".into()];
         let web = self.into_config()?;

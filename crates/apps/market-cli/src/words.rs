@@ -1,6 +1,6 @@
 //! Splits interactive command lines into words.
 
-/// The words of a line: blanks part them, quotes keep them together.
+/// Splits a line at whitespace, except within quotes.
 pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -25,7 +25,7 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
     Ok(words)
 }
 
-/// What is to be asked for a command: flags, and the questions for them.
+/// Returns a command's flags and the prompt for each.
 pub(super) fn ask<'a>(
     command: &str,
     questions: &'a [(&str, &[(&'a str, &'a str)])],

@@ -21,15 +21,15 @@ use crate::{Moment, Party, Refusal};
 /// An audit's totals and findings.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Report {
-    /// Items, with those that are no longer sold.
+    /// Items, including withdrawn ones.
     pub items: u64,
     /// Orders.
     pub orders: u64,
-    /// Units that were put on sale, less those that were taken off.
+    /// Units listed, less those withdrawn.
     pub listed: i64,
-    /// Units that were sold, less those that came back.
+    /// Units sold, less those returned.
     pub sold: i64,
-    /// Units that are there.
+    /// Units in stock.
     pub stock: i64,
     /// Notices.
     pub notices: u64,
@@ -42,7 +42,7 @@ struct Goods {
     item: Option<Item>,
     shelf: Option<Shelf>,
     listing: Listing,
-    /// What the ledger says: put on sale, sold.
+    /// Units listed and sold, according to the ledger.
     listed: i64,
     sold: i64,
     rated: Rating,
@@ -51,7 +51,7 @@ struct Goods {
     wishing: BTreeSet<Party>,
 }
 
-/// What the ledger says about one order.
+/// One order's totals in the ledger.
 #[derive(Debug, Default)]
 struct Moved {
     units: BTreeMap<u64, i64>,
@@ -69,16 +69,16 @@ pub struct Audit {
     moved: BTreeMap<OrderKey, Moved>,
     catalogue: Catalogue,
     inboxes: BTreeMap<Party, u64>,
-    /// Numbers of notices, with how often each is there.
+    /// The occurrences of each notice number, by recipient.
     notices: BTreeMap<Party, BTreeMap<u64, u64>>,
-    /// Sales as the sellers were told.
+    /// Units sold, according to the sellers' notices.
     told: BTreeMap<(Party, OrderId, u64), i64>,
     coupons: BTreeMap<String, Coupon>,
     coupon_uses: BTreeMap<(String, String), u64>,
     findings: Vec<String>,
 }
 
-/// Kinds of records that it looks at, besides the ledger and the [`Catalogue`].
+/// The audited kinds of records, besides the ledger and the [`Catalogue`].
 const KINDS: [&str; 12] = [
     "coupon",
     "coupon-use",
@@ -228,7 +228,7 @@ impl Audit {
         }
     }
 
-    /// Compares everything with everything.
+    /// Cross-checks all records and returns the report.
     #[must_use]
     pub fn finish(mut self, now: Moment) -> Report {
         let mut report = Report {

@@ -13,7 +13,7 @@ use crate::shipping::{Charge, Rates};
 use crate::words::{Home, send_to};
 use crate::{Money, Party, Refusal};
 
-/// Where an order goes.
+/// An order's delivery address.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Destination {
     /// A structured address.

@@ -170,7 +170,7 @@ pub fn end(draft: &mut Draft<'_>, seller: &Party, code: &str) -> Result<(), Halt
     Ok(())
 }
 
-/// Takes a coupon off an order. `until` is when the use ends by itself, unless the order is paid.
+/// Applies a coupon's discount to an order. The use expires at `until` unless the order is paid.
 pub(crate) fn redeem(
     draft: &mut Draft<'_>,
     buyer: &Party,

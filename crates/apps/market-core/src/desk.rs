@@ -25,7 +25,7 @@ use crate::{Moment, Party, Refusal, journal};
 
 /// A request being processed by a desk; see [`request`].
 pub trait Request: Send {
-    /// Decides it, maybe again.
+    /// Evaluates the request. May be called more than once.
     fn decide(&mut self, draft: &mut Draft<'_>) -> Decided;
     /// Completes the request, once its changes are written or certainly never will be.
     fn settle(self: Box<Self>, trouble: Option<Refusal>);
@@ -92,10 +92,10 @@ where
     }
 }
 
-/// A transaction: if all versions are as compared, everything is written; else nothing.
+/// A compare-and-swap transaction: it applies all writes if every version matches, or else none.
 #[derive(Clone, Debug, Default)]
 pub struct Commit {
-    /// Records and their versions; 0 of one that must not exist.
+    /// Keys and their expected versions; 0 if the record must not exist.
     pub compare: Vec<(Key, u64)>,
     /// Records to write. The answer has their new versions, in this order.
     pub put: Vec<(Key, Vec<u8>)>,
@@ -116,24 +116,24 @@ pub enum Action {
 }
 
 enum Phase {
-    /// Requests may be decided.
+    /// Requests can be evaluated.
     Ready,
     /// Records are being loaded.
     Loading,
     /// The current batch's transaction is in flight.
     Writing(Round, Written),
-    /// It may have been executed.
+    /// The last transaction's outcome is unknown.
     Doubt(Doubt),
 }
 
-/// A transaction whose fate the marker tells: is it counted, or was it passed over?
+/// A transaction with an unknown outcome. The marker shows whether it committed or was fenced.
 struct Doubt {
     lost: u64,
     round: Round,
     written: Written,
 }
 
-/// Decides requests and has them written.
+/// Evaluates requests in batches, and produces the transactions that commit them.
 pub struct Desk {
     name: Box<str>,
     marker: Key,
@@ -147,7 +147,8 @@ pub struct Desk {
     /// Whether the last transaction conflicted with another server's.
     contended: bool,
     bells: Vec<(Party, Vec<Notice>)>,
-    /// The last hour that is noted to have entries in the ledger, and the one that the present transaction notes.
+    /// The last ledger hour whose marker is stored, and the one that the current transaction
+    /// stores.
     hour: Option<Key>,
     noted: Option<Key>,
 }
@@ -182,7 +183,7 @@ impl Desk {
         }
     }
 
-    /// The record that tells which of its transactions were executed.
+    /// The key of the marker, which records which of its transactions committed.
     #[must_use]
     pub const fn marker(&self) -> &Key {
         &self.marker
@@ -272,7 +273,7 @@ impl Desk {
         Some(Action::Commit(commit))
     }
 
-    /// Records were read.
+    /// Reports the records that were loaded.
     pub fn on_loaded(&mut self, loaded: Vec<Loaded>) -> Option<Action> {
         let mut marker = None;
         for record in loaded {
@@ -318,7 +319,7 @@ impl Desk {
         }
     }
 
-    /// The transaction was executed; these are the new versions of what it put.
+    /// Reports that the transaction committed, with the new versions of the written records.
     pub fn on_written(&mut self, versions: &[u64]) {
         match core::mem::replace(&mut self.phase, Phase::Ready) {
             Phase::Writing(round, written) => {
@@ -408,7 +409,7 @@ impl Desk {
         commit.put.push((self.marker.clone(), count));
     }
 
-    /// A name for the next transaction, sorted as they are executed.
+    /// A name for the next transaction. Names sort in execution order.
     fn turn(&self) -> String {
         format!("{}-{:010}", self.name, self.count + 1)
     }

@@ -43,7 +43,7 @@ pub fn decode<E: Entity>(key: &str, bytes: &[u8]) -> Result<E, Refusal> {
 
 type AnyRecord = dyn Any + Send + Sync;
 
-/// A record whose kind only its users know.
+/// A type-erased record.
 #[derive(Clone)]
 struct Record {
     record: Arc<AnyRecord>,
@@ -87,21 +87,21 @@ enum Content {
 
 #[derive(Clone, Debug)]
 struct Held {
-    /// 0 of what doesn't exist.
+    /// 0 if the record does not exist.
     version: u64,
     content: Content,
 }
 
-/// A record as the database has it.
+/// A record as read from the database.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Loaded {
     /// The record's key.
     pub key: Key,
-    /// Its bytes and its version; nothing if it doesn't exist.
+    /// Its bytes and its version; `None` if it does not exist.
     pub found: Option<(Vec<u8>, u64)>,
 }
 
-/// Records in memory, as the database had them when they were last seen.
+/// Cached records, as last read from or written to the database.
 ///
 /// A two-generation cache. Used records are in the new generation. When it is full it becomes the
 /// old one, and unused records of the previous old one are dropped a few per round, because
@@ -143,7 +143,7 @@ impl Book {
         self.old.remove(key);
     }
 
-    /// Begins a round, and lets go of some of what was not used for long.
+    /// Begins a round, and evicts a few unused records.
     pub(crate) fn begin_round(&mut self) {
         if self.new.len() >= HELD_MAX / 2 {
             let new = core::mem::take(&mut self.new);
@@ -154,10 +154,10 @@ impl Book {
     }
 }
 
-/// What the rules of one round have read and written.
+/// The read set and write set of one round.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
-    /// Versions as they were read: they must stand when the round is written.
+    /// The versions that were read. They must still be current at commit.
     reads: BTreeMap<Key, u64>,
     changes: Changes,
     /// The snapshot that needs before-images of this round's changes.
@@ -171,7 +171,7 @@ struct Changes {
     journal: Vec<Entry>,
 }
 
-/// What a round wants to have written.
+/// A round's encoded writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Written {
     pub(crate) compare: Vec<(Key, u64)>,
@@ -180,7 +180,7 @@ pub(crate) struct Written {
 }
 
 impl Round {
-    /// Records that it compares or writes.
+    /// The number of records that it compares or writes.
     pub(crate) fn records(&self) -> usize {
         let Changes {
             writes,
@@ -202,7 +202,7 @@ impl Round {
         self.snapshot.is_some()
     }
 
-    /// Whether something moved that the ledger is to know.
+    /// Whether the round has ledger entries.
     pub(crate) fn has_entries(&self) -> bool {
         !self.changes.journal.is_empty()
     }
@@ -211,7 +211,7 @@ impl Round {
         self.reads.keys()
     }
 
-    /// Encodes it. `journal` is where its entries go.
+    /// Encodes the round's writes. `journal` is the key for its ledger entries.
     pub(crate) fn written(&self, journal: Key) -> Written {
         let mut written = Written {
             compare: self
@@ -247,12 +247,12 @@ impl Round {
         written
     }
 
-    /// What people are told with it.
+    /// Takes the round's notices, by recipient.
     pub(crate) fn take_notices(&mut self) -> BTreeMap<Party, Vec<Notice>> {
         core::mem::take(&mut self.changes.notices)
     }
 
-    /// Takes over into the book what was written, with the versions that it has now.
+    /// Updates the cache with the committed records and their new versions.
     pub(crate) fn settle(self, versions: &BTreeMap<Key, u64>, book: &mut Book) {
         for (key, record) in self.changes.writes {
             let held = match (record, versions.get(&key)) {
@@ -274,7 +274,7 @@ impl Round {
     }
 }
 
-/// Values of one JSON line each.
+/// Encodes values as JSON Lines.
 pub(crate) fn lines<T: Serialize>(values: &[T]) -> Vec<u8> {
     let mut lines = Vec::new();
     for value in values {
@@ -470,7 +470,7 @@ impl<'a> Draft<'a> {
         self.own = Changes::default();
     }
 
-    /// What was written before, by this request or an earlier one of the round.
+    /// The pending write of this request or of an earlier one in the round.
     fn written(&self, key: &Key) -> Option<&Option<Record>> {
         let own = self.own.writes.get(key);
         own.or_else(|| self.round.changes.writes.get(key))

@@ -548,7 +548,7 @@ pub(crate) fn own_item(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result
     Ok(Item::clone(&item))
 }
 
-/// Notes a seller's movement of stock.
+/// Records a seller's stock movement in the ledger.
 fn note(draft: &mut Draft<'_>, what: What, item: &Item, by: i64, left: i64) {
     draft.note(Entry {
         at: draft.now(),

@@ -39,7 +39,7 @@ pub struct Options {
     pub creates_categories: bool,
 }
 
-/// What one row says about an item. `None` keeps an existing item's value.
+/// An item's fields from one row. `None` keeps an existing item's value.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Entry {
     /// The name, including a variant's option. Empty if only the SKU identifies the item.

@@ -18,7 +18,7 @@ pub const HOURS: &str = "market/{hour}/";
 /// The length of a timestamp's prefix up to the hour.
 const HOUR: usize = "2026-12-20T04".len();
 
-/// The hour of a moment, both as texts.
+/// Truncates a timestamp to the hour.
 pub(crate) fn hour(at: &str) -> &str {
     at.get(..HOUR).unwrap_or(at)
 }
@@ -62,11 +62,11 @@ pub enum What {
     Withdrawn,
     /// Units went to a buyer.
     Sold,
-    /// Units came back.
+    /// Units were returned.
     Returned,
     /// A buyer paid.
     Paid,
-    /// A buyer got money back.
+    /// A buyer was refunded.
     Refunded,
 }
 

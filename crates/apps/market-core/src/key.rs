@@ -91,7 +91,7 @@ impl From<&str> for Key {
     }
 }
 
-/// One of the places, always the same for a text (FNV-1a).
+/// Hashes a text to one of `PLACES` slots (FNV-1a).
 fn place(text: &str) -> u32 {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     let hash = text.bytes().fold(0x811c_9dc5, mix);
@@ -112,7 +112,7 @@ pub(crate) fn parts(key: &str) -> (&str, Vec<String>) {
     (kind(key), key.split('/').skip(2).map(part).collect())
 }
 
-/// A number in keys: sorted as numbers are.
+/// Formats a number so that keys sort numerically.
 pub(crate) fn digits(number: u64) -> String {
     format!("{number:020}")
 }

@@ -161,7 +161,7 @@ pub fn check_address(text: &str) -> Result<&str, Refusal> {
     Err(Refusal::invalid(why))
 }
 
-/// Sets an account's address, or removes it if `address` is empty. Reset links end.
+/// Sets an account's address, or removes it if `address` is empty. Revokes its reset links.
 ///
 /// # Errors
 ///

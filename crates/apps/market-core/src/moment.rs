@@ -15,13 +15,13 @@ const DAY_MS: u64 = 86_400_000;
 pub struct Moment(u64);
 
 impl Moment {
-    /// So many milliseconds after 1970 began.
+    /// Creates a moment from milliseconds since the Unix epoch.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis)
     }
 
-    /// Milliseconds since 1970 began.
+    /// Milliseconds since the Unix epoch.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0
@@ -35,7 +35,7 @@ impl Moment {
     }
 }
 
-/// As in ISO 8601, with milliseconds: texts sort as moments do.
+/// ISO 8601 with milliseconds, so the text sorts chronologically.
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (days, millis) = (self.0 / DAY_MS, self.0 % DAY_MS);

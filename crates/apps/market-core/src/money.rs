@@ -8,12 +8,12 @@ use unicode_normalization::UnicodeNormalization as _;
 
 use crate::Refusal;
 
-/// A currency by its code of three letters (ISO 4217).
+/// A three-letter currency code (ISO 4217).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Currency([u8; 3]);
 
-/// Currencies whose smallest unit is not a hundredth, with their digits.
+/// Currencies that do not have two decimal places, with their number.
 const DIGITS: &[(&[u8; 3], usize)] = &[
     (b"BHD", 3),
     (b"CLP", 0),
@@ -33,7 +33,7 @@ const DIGITS: &[(&[u8; 3], usize)] = &[
     (b"XOF", 0),
 ];
 
-/// Currencies that people know by a sign.
+/// Currency symbols.
 const SIGNS: &[(&[u8; 3], &str)] = &[
     (b"EUR", "\u{20ac}"),
     (b"GBP", "\u{a3}"),
@@ -46,14 +46,14 @@ impl Currency {
     /// The only currency of the course's original market.
     pub const USD: Self = Self(*b"USD");
 
-    /// Digits behind the point.
+    /// The number of decimal places.
     #[must_use]
     pub fn digits(self) -> usize {
         let known = DIGITS.iter().find(|(code, _)| **code == self.0);
         known.map_or(2, |(_, digits)| *digits)
     }
 
-    /// Whether an amount of it can stand between these two texts.
+    /// Whether the prefix and suffix of an amount can denote this currency.
     fn may_be_called(self, before: &str, behind: &str) -> bool {
         let sign = SIGNS.iter().find(|(code, _)| **code == self.0);
         let is_other_sign = |name: &str| {
@@ -78,7 +78,7 @@ impl Currency {
         }
     }
 
-    /// Its three letters.
+    /// The three-letter code.
     #[must_use]
     pub fn code(&self) -> &str {
         core::str::from_utf8(&self.0).unwrap_or_default()
@@ -122,14 +122,14 @@ impl From<Currency> for String {
 /// An amount of a currency.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 pub struct Money {
-    /// The smallest units: cents, for dollars.
+    /// The amount in minor units, such as cents.
     pub minor: i64,
-    /// Of what.
+    /// The currency.
     pub currency: Currency,
 }
 
 impl Money {
-    /// So many of the smallest units.
+    /// Creates an amount from minor units.
     #[must_use]
     pub const fn new(minor: i64, currency: Currency) -> Self {
         Self { minor, currency }
@@ -148,11 +148,12 @@ impl Money {
         format!("{sign}{}.{:0digits$}", minor / unit, minor % unit)
     }
 
-    /// Reads an amount as people write it: `12`, `12.5`, `12,50`, `1,299.00`, `1.299,00`, `$ 12`.
+    /// Parses an amount in a common notation: `12`, `12.5`, `12,50`, `1,299.00`, `1.299,00`, `$
+    /// 12`.
     ///
     /// # Errors
     ///
-    /// When it is not an amount, or has more digits than the currency.
+    /// When it is not an amount, or has more decimal places than the currency.
     pub fn parse(text: &str, currency: Currency) -> Result<Self, Refusal> {
         let refuse = |why: &str| Refusal::invalid(format!("{text:?} is not a price: {why}"));
         let like = "write it like 12.50";
@@ -217,7 +218,7 @@ impl Money {
     }
 }
 
-/// Whether what parts the digits of a whole number parts thousands; in India also hundreds of them.
+/// Whether an integer's separators group its digits validly: by thousands, or the Indian way.
 fn is_grouped(whole: &str) -> bool {
     let mut marks = whole.chars().filter(|c| !c.is_ascii_digit());
     if let Some(first) = marks.next()
@@ -234,7 +235,7 @@ fn is_grouped(whole: &str) -> bool {
     others.is_empty() || (last == 3 && others.iter().enumerate().all(is_group))
 }
 
-/// A number with its thousands apart.
+/// Inserts thousands separators.
 fn grouped(number: &str) -> String {
     let end = number.find('.').unwrap_or(number.len());
     let mut text = String::with_capacity(number.len() + number.len() / 3);
@@ -248,7 +249,7 @@ fn grouped(number: &str) -> String {
     text
 }
 
-/// As people write it: `$500`, `$1,299.50`, `12.50 CHF`. Whole amounts have no cents.
+/// Formats as `$500`, `$1,299.50` or `12.50 CHF`. Whole amounts have no cents.
 impl fmt::Display for Money {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let decimal = self.decimal();

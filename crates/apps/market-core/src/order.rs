@@ -547,7 +547,8 @@ fn check_total(order: &Order) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Takes an order's goods out of the stock, from what `holder` holds first, and tells the sellers.
+/// Removes an order's goods from stock, using `holder`'s reservation first, and notifies the
+/// sellers.
 pub(crate) fn fulfil(
     draft: &mut Draft<'_>,
     buyer: &Party,
@@ -598,7 +599,7 @@ pub(crate) fn can_be_had(draft: &mut Draft<'_>, order: &Order) -> Result<bool, H
     Ok(true)
 }
 
-/// Holds an order's goods until it is paid, instead of the buyer's cart.
+/// Moves the reservation from the buyer's cart to the order, until it is paid.
 fn hold_all(
     draft: &mut Draft<'_>,
     buyer: &Party,

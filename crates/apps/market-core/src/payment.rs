@@ -22,14 +22,14 @@ use crate::{Moment, Money, Party, Refusal};
 /// The key prefix of all refunds.
 pub const REFUNDS: &str = "market/{refund}/";
 
-/// Money that a provider took for an order.
+/// A payment that a provider captured for an order.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Payment {
     /// The provider that took the payment.
     pub provider: Box<str>,
-    /// The provider's name for it.
+    /// The provider's reference for the payment.
     pub reference: Box<str>,
-    /// How much.
+    /// The amount.
     pub amount: Money,
     /// When the market learned of it.
     pub at: Moment,
@@ -65,11 +65,11 @@ pub enum Event {
 pub struct Message {
     /// The provider.
     pub provider: Box<str>,
-    /// The provider's name for the payment.
+    /// The provider's reference for the payment.
     pub reference: Box<str>,
     /// The event.
     pub event: Event,
-    /// How much.
+    /// The amount.
     pub amount: Money,
 }
 
@@ -77,15 +77,15 @@ pub struct Message {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Early {
-    /// In the order in which they came.
+    /// In order of arrival.
     pub messages: Vec<Message>,
 }
 
-/// Messages that are kept for one order that isn't there.
+/// The limit on messages stored for an order that does not exist yet.
 const EARLY_MAX: usize = 16;
 
 impl Entity for Early {
-    /// Who will buy, and with which order.
+    /// The buyer and the future order.
     type Id = (Party, OrderId);
 
     fn key((buyer, order): &(Party, OrderId)) -> Key {
@@ -112,20 +112,20 @@ impl Entity for Declined {
 /// A pending refund through a provider. The record is deleted when it is done.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Refund {
-    /// Of which payment.
+    /// The provider that took the payment.
     pub provider: Box<str>,
-    /// The provider's name for it.
+    /// The provider's reference for the payment.
     pub reference: Box<str>,
-    /// How much.
+    /// The amount to refund.
     pub amount: Money,
     /// The buyer.
     pub buyer: Party,
-    /// With which order.
+    /// The order.
     pub order: OrderId,
 }
 
 impl Entity for Refund {
-    /// The order, the payment's reference, and how much of it went back before.
+    /// The order, the payment's reference, and the amount refunded before.
     type Id = (OrderId, Box<str>, i64);
 
     fn key((order, reference, before): &Self::Id) -> Key {
@@ -152,7 +152,7 @@ pub(crate) fn note(draft: &mut Draft<'_>, what: What, who: &Party, order: &Order
 ///
 /// # Errors
 ///
-/// When too many messages came for an order that isn't there.
+/// When too many messages have arrived for an order that does not exist.
 pub fn on_message(
     draft: &mut Draft<'_>,
     id: &(Party, OrderId),
@@ -177,7 +177,7 @@ pub fn on_message(
     Ok(())
 }
 
-/// Messages that came before their order.
+/// Takes the messages that arrived before their order.
 pub(crate) fn take_early(
     draft: &mut Draft<'_>,
     buyer: &Party,
@@ -243,7 +243,7 @@ fn apply(
     Ok(())
 }
 
-/// Turns a use of a coupon that waited for the payment into a real one, if it still can.
+/// Confirms the order's pending coupon use. Returns false if the coupon is no longer available.
 pub(crate) fn has_coupon(
     draft: &mut Draft<'_>,
     buyer: &Party,
@@ -259,7 +259,7 @@ pub(crate) fn has_coupon(
     }
 }
 
-/// Asks for money back from an order's payments. Nothing was paid to a provider for a direct order.
+/// Requests refunds of an order's payments. A direct order has none.
 pub(crate) fn give_back(
     draft: &mut Draft<'_>,
     buyer: &Party,

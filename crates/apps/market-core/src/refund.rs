@@ -38,7 +38,7 @@ pub struct Credit {
 pub struct Request {
     /// The number of this seller's refunds that the form showed. It makes the request idempotent.
     pub shown: usize,
-    /// The amount; 0 if only units come back.
+    /// The amount; 0 to only restock units.
     pub amount: i64,
     /// The units to return to stock, by item.
     pub returned: BTreeMap<u64, i64>,

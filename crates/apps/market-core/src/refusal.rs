@@ -16,7 +16,7 @@ pub enum Refusal {
     /// The item is no longer on sale.
     #[error("{name} (item {item}) is no longer sold")]
     Gone {
-        /// Its number.
+        /// The item's id.
         item: u64,
         /// Its name.
         name: Box<str>,
@@ -27,10 +27,10 @@ pub enum Refusal {
     /// The caller lacks permission, or is not authenticated.
     #[error("{0}")]
     Forbidden(Box<str>),
-    /// Too few are left.
+    /// Insufficient stock.
     #[error("only {left} of {name} (item {item}) are left")]
     TooFew {
-        /// Its number.
+        /// The item's id.
         item: u64,
         /// Its name.
         name: Box<str>,
@@ -40,7 +40,7 @@ pub enum Refusal {
     /// The price rose after the buyer saw it.
     #[error("{name} (item {item}): {seen} is now {price}, confirm")]
     Dearer {
-        /// Its number.
+        /// The item's id.
         item: u64,
         /// Its name.
         name: Box<str>,
@@ -49,7 +49,7 @@ pub enum Refusal {
         /// The current price.
         price: Money,
     },
-    /// It is too late, too early, or done already.
+    /// The current state does not allow the request.
     #[error("{0}")]
     State(Box<str>),
     /// A limit is reached.

@@ -30,19 +30,19 @@ use names::Names;
 use spelling::Spelling;
 use words::words;
 
-/// Words of a description that can be found.
+/// The number of words of a description that are indexed.
 const DESCRIPTION_WORDS_MAX: usize = 300;
-/// Letters that a word may have more than the one that is meant: "boxes".
+/// The longest suffix that is stripped from a query word, as in "boxes".
 const ENDING_CHARS_MAX: usize = 2;
-/// A shorter word of a query begins too many others: it means itself, unless it is the last one.
+/// A shorter query word is a prefix of too many words, so it must match exactly unless it is last.
 const BEGINNING_BYTES_MIN: usize = 3;
-/// Words of a query that count.
+/// The number of query words that are used.
 const QUERY_WORDS_MAX: usize = 12;
 
-/// What a word counts: found in the name, in the description.
+/// Field weights: a match in the name, and one in the description.
 const IN_NAME: u16 = 4;
 const IN_DESCRIPTION: u16 = 1;
-/// What it counts times that: the same word, one without an ending, a longer one, one much like it.
+/// Match weights, multiplied by the field's: exact, without a suffix, by prefix, and fuzzy.
 const SAME: u16 = 12;
 const SHORTER: u16 = 10;
 const BEGINS: u16 = 8;
@@ -54,13 +54,13 @@ pub enum Order {
     /// By relevance, then newest first.
     #[default]
     Best,
-    /// The newest.
+    /// Newest first.
     Newest,
-    /// The cheapest.
+    /// Cheapest first.
     Cheapest,
 }
 
-/// Where a page ended. Written as `12-7`.
+/// A pagination cursor, formatted as `12-7`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Cursor {
     rank: u64,
@@ -88,7 +88,7 @@ impl FromStr for Cursor {
 /// A search query.
 #[derive(Clone, Debug)]
 pub struct Query {
-    /// Words; nothing for all.
+    /// The search words; empty matches all items.
     pub text: String,
     /// The category; `None` matches all.
     pub category: Option<Category>,
@@ -96,16 +96,16 @@ pub struct Query {
     pub price: RangeInclusive<i64>,
     /// The sort order.
     pub order: Order,
-    /// Where the last page ended.
+    /// The cursor of the previous page.
     pub after: Option<Cursor>,
-    /// Items on a page.
+    /// The page size.
     pub most: usize,
 }
 
 /// A page of results.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Found {
-    /// The items' numbers, in order.
+    /// The item ids, in order.
     pub items: Vec<u64>,
     /// The number of matches per category, ignoring the category filter.
     pub counts: BTreeMap<Category, usize>,
@@ -139,11 +139,11 @@ struct Facts {
     product: u64,
     is_hidden: bool,
     price: i64,
-    /// Where its name stands among all.
+    /// The position of its name in `Names`.
     name: usize,
 }
 
-/// An item that has a word, and whether its name does: one number, as there are millions of them.
+/// A posting: an item, and whether the word is in its name. Packed, as there are millions.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 struct Place(u64);
 
@@ -165,31 +165,31 @@ impl Place {
     }
 }
 
-/// What an item counts for a query.
+/// An item's score for a query.
 #[derive(Clone, Copy, Debug, Default)]
 struct Score {
-    /// For all words so far.
+    /// The total over the query words so far.
     sum: u16,
-    /// Of that for the last word it has: of several of its places the best.
+    /// The best score of the last query word that matched.
     word: u16,
-    /// Which one that is, counted from 1.
+    /// That word's position in the query, from 1.
     turn: u8,
-    /// How many words it has.
+    /// The number of query words that matched.
     words: u8,
 }
 
-/// A word, and the items that have it, by their numbers.
+/// A word's posting list, sorted by item id.
 #[derive(Debug)]
 struct Word {
     places: Vec<Place>,
-    /// Where it stands in the [`Spelling`].
+    /// Its position in the [`Spelling`].
     spelled: usize,
 }
 
-/// Items by their words.
+/// An inverted index of items.
 #[derive(Debug, Default)]
 pub struct Index {
-    /// By the items' numbers, which count up from 1.
+    /// Indexed by item id; ids count up from 1.
     facts: Vec<Option<Facts>>,
     /// Counts the visible items; a product counts once, in the category of its newest variant.
     counts: Counts,
@@ -202,12 +202,12 @@ pub struct Index {
     names: Names,
 }
 
-/// Where an item stands in a list of all.
+/// Converts an item id to a vector index.
 fn slot(item: u64) -> usize {
     usize::try_from(item).expect("a number of an item that is in memory")
 }
 
-/// An item's words, each once, and whether its name has them.
+/// An item's distinct words, and whether each is in its name.
 fn words_of(item: &Item, sku: &str) -> Vec<(String, bool)> {
     let described = words(&item.description).into_iter();
     let described = described.take(DESCRIPTION_WORDS_MAX);
@@ -365,8 +365,8 @@ impl Index {
         (page, counts)
     }
 
-    /// Where a word stands, what begins with it unless it is whole, or else what is much like it; each with what that
-    /// counts.
+    /// Returns the weighted posting lists for a query word. Unless `is_whole`, it also matches by
+    /// prefix or without its suffix, and failing that as a typo.
     fn places(&self, wanted: &str, is_whole: bool) -> Vec<(&[Place], u16)> {
         if is_whole {
             let found = self.words.get(wanted).into_iter();
@@ -399,7 +399,7 @@ impl Index {
     }
 }
 
-/// Adds what a word counts for each item that has it. Those that had none before join `found`.
+/// Adds a query word's score to each matching item. Newly matched items are appended to `found`.
 fn count(turn: u8, places: &[(&[Place], u16)], scores: &mut [Score], found: &mut Vec<usize>) {
     for (places, factor) in places {
         for place in *places {

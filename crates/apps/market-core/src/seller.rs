@@ -54,11 +54,11 @@ pub fn register(draft: &mut Draft<'_>, party: &Party, uuid: &str) -> Result<(), 
     Ok(())
 }
 
-/// Makes sure that a request comes from a registered seller.
+/// Authenticates a registered seller.
 ///
 /// # Errors
 ///
-/// When it doesn't.
+/// When the seller is unknown or the UUID is wrong.
 pub fn prove(draft: &mut Draft<'_>, party: &Party, uuid: &str) -> Result<(), Halt> {
     match draft.get::<Seller>(party)? {
         None => Err(Refusal::Forbidden(format!("{party} is not registered").into()).into()),

@@ -124,7 +124,7 @@ pub fn current(draft: &mut Draft<'_>) -> Result<Arc<Settings>, Halt> {
     Ok(draft.get::<Settings>(&())?.unwrap_or_default())
 }
 
-/// What buyers call a seller: the account's name, or the shop's if the seller is its single owner.
+/// A seller's display name: the account's name, or the shop's if the seller is its single owner.
 pub(crate) fn seller_name(draft: &mut Draft<'_>, seller: &Party) -> Result<String, Halt> {
     let settings = current(draft)?;
     if settings.owner.as_ref() == Some(seller) {

@@ -13,7 +13,7 @@ use crate::limits::{LABEL_CHARS_MAX, PRICE_MAX, RATES_MAX, URL_CHARS_MAX};
 use crate::order::{OrderId, PartState};
 use crate::{Currency, Money, Party, Refusal, text};
 
-/// A way of shipping, and its price.
+/// A shipping method and its price.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Rate {
     /// The name that buyers see, such as `Express, 1-2 days`.

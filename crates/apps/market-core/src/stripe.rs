@@ -87,7 +87,7 @@ pub struct Checkout {
     pub number: u32,
     /// When it began.
     pub at: Moment,
-    /// How far it is.
+    /// Its state.
     pub state: State,
 }
 
@@ -159,7 +159,7 @@ pub fn begin(
     Ok(Some((Order::clone(&order), checkout)))
 }
 
-/// Moves an attempt to `state`. Returns false if it has gone another way meanwhile.
+/// Moves an attempt to `state`. Returns false if a concurrent change prevents that.
 ///
 /// # Errors
 ///
@@ -212,7 +212,7 @@ pub enum Progress {
     Paid,
     /// The session is over; paying needs a new one.
     Closed,
-    /// This shop did not send anyone to Stripe for this order.
+    /// This shop started no checkout for this order.
     Foreign,
 }
 

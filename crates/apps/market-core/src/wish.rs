@@ -53,7 +53,7 @@ impl Entity for WishPage {
 /// One wish.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Wish {
-    /// The page that has it.
+    /// The page that lists the wisher.
     pub page: u64,
     /// The time of the wish.
     pub at: Moment,

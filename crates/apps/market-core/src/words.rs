@@ -11,7 +11,7 @@ use crate::{Party, Refusal};
 /// The address of a buyer's last order.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Home {
-    /// The address, as one writes it on a parcel.
+    /// The address, as free text.
     pub address: Box<str>,
 }
 
@@ -38,7 +38,7 @@ impl Entity for Terms {
     }
 }
 
-/// A text of several lines.
+/// Validates a multi-line text.
 fn letter(text: &str) -> Result<Box<str>, Refusal> {
     let text = text.trim().replace("\r\n", "\n");
     if text.len() > LETTER_BYTES_MAX {

@@ -28,7 +28,7 @@ use crate::shop::Shop;
 use crate::show::plain;
 use crate::web::{ADMIN, SELLER, Site, check_password, party_of};
 
-/// Lines that wait for their reader.
+/// Capacity of a response stream's buffer.
 const LINES_MAX: usize = 256;
 
 /// Items that are read at a time.
@@ -108,7 +108,7 @@ fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
 }
 
 impl Office {
-    /// Finds an account, and tells whether it has the seller role.
+    /// Finds an account, and returns whether it has the seller role.
     async fn account(&self, name: &str) -> Result<(Party, bool), Refusal> {
         let person = self.site.visitors.people.find(name).await.map_err(failed)?;
         let unknown =

@@ -28,7 +28,7 @@ use crate::classic::as_item;
 use crate::notifier::Notifier;
 use crate::records::{Records, unreadable};
 
-/// How long an address may take to be connected to, and to answer.
+/// The timeouts for connecting to a client and for its reply.
 const CONNECT: Duration = Duration::from_secs(3);
 const ANSWER: Duration = Duration::from_secs(5);
 
@@ -43,14 +43,14 @@ const PAUSE_LOST: Duration = Duration::from_mins(5);
 /// The limits on callbacks in flight: to parties that answered last time, and to the others.
 const CALLS_MAX: usize = 512;
 
-/// Names that are looked up at the same time: each takes a thread, also of those that read the database, and a
-/// name server that is silent keeps it for long.
+/// Concurrent DNS lookups. Each takes a thread from the pool that also reads the database, and an
+/// unresponsive name server blocks it for a long time.
 const LOOKUPS_MAX: usize = 16;
 
-/// Connections that are kept for the next news.
+/// The limit on idle connections kept for reuse.
 const IDLE_MAX: usize = 1_000;
 
-/// Answers that are noted together: so many notices may come twice if the server is killed between them.
+/// Acknowledgements stored in one write. After a crash, this many notices may be delivered twice.
 const NOTED_TOGETHER: u64 = 16;
 
 /// The server that sends callbacks renews its lease at this interval; another takes over after
@@ -68,14 +68,14 @@ pub(crate) struct CallbackSender {
     pub(crate) name: Arc<str>,
     /// Whether other servers use the same store.
     pub(crate) shared: bool,
-    /// Whose addresses may be called.
+    /// The addresses that may be called.
     pub(crate) reach: Reach,
-    /// How those are called who are on other machines.
+    /// The TLS configuration for remote clients.
     pub(crate) tls: Option<Tls>,
     pub(crate) notifier: Notifier,
 }
 
-/// Who is being called, and whether more came meanwhile.
+/// The parties with a delivery in progress, and whether more notices have arrived for each.
 type Busy = HashMap<Party, bool>;
 
 /// Permits for callbacks. Unresponsive parties do not delay the others.
@@ -87,7 +87,7 @@ struct Calls {
 }
 
 impl CallbackSender {
-    /// Delivers for ever. `news` names people whom there may be news for.
+    /// Runs the delivery loop. `news` yields the parties that may have new notices.
     pub(crate) async fn run(self, mut news: mpsc::Receiver<Party>) {
         let calls = Arc::new(Calls {
             prompt: Semaphore::new(CALLS_MAX),
@@ -197,7 +197,7 @@ impl CallbackSender {
         }
     }
 
-    /// Who has notices that they haven't heard.
+    /// The parties with unacknowledged notices.
     async fn waiting(&self) -> Result<Vec<Party>, Refusal> {
         let heard = self.all("heard", |heard: Heard| heard.last).await?;
         let inboxes = self.all("inbox", |inbox: Inbox| inbox.last).await?;
@@ -208,7 +208,7 @@ impl CallbackSender {
         Ok(waiting.map(|(party, _)| party).collect())
     }
 
-    /// The last numbers in all records of a kind.
+    /// The last sequence number in each record of a kind.
     async fn all<E: Entity>(
         &self,
         kind: &str,

@@ -25,7 +25,7 @@ use self::cache::Cache;
 use crate::counter::now;
 use crate::records::Records;
 
-/// Changes behind which all items are read again: that is quicker then.
+/// If the cache lags by more changes than this, reloading all items is faster.
 const FOLLOW_MAX: u64 = 50_000;
 
 /// The number of items that are read at once, and indexed while searches are blocked.
@@ -41,7 +41,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
     pub(crate) item: Arc<Item>,
-    /// How many can be had.
+    /// The available units.
     pub(crate) left: i64,
     pub(crate) price: Money,
     listing: Option<Arc<Listing>>,
@@ -81,7 +81,7 @@ pub(crate) struct Catalogue {
     looked: Mutex<Option<Look>>,
 }
 
-/// The last look at what changed: when it began, and what came of it.
+/// The start time and outcome of the last refresh.
 #[derive(Debug)]
 struct Look {
     begun: Instant,
@@ -97,8 +97,8 @@ impl Catalogue {
         }
     }
 
-    /// Items whose name has this in it, of a category or any: up to `most` by their numbers, and how many there
-    /// are.
+    /// Finds items by a substring of their name, optionally in one category. Returns up to `most`
+    /// in id order, and the total count.
     pub(crate) async fn find(
         &self,
         name: &str,
@@ -114,7 +114,7 @@ impl Catalogue {
         Ok((self.offers(found).await?, count))
     }
 
-    /// What a seller has: up to `most` by their numbers, and how many there are.
+    /// Returns up to `most` of a seller's items in id order, and the total count.
     pub(crate) async fn of_seller(
         &self,
         seller: &Party,
@@ -222,7 +222,7 @@ impl Catalogue {
         Ok(products.collect())
     }
 
-    /// Learns what changed, for ever.
+    /// Refreshes the cache periodically. Never returns.
     pub(crate) async fn keep_up(&self) {
         let mut known = 0;
         loop {
@@ -261,7 +261,7 @@ impl Catalogue {
         stall.is_some_and(|stall| stall.products.contains_key(name))
     }
 
-    /// An item as it is now, and how many can be had.
+    /// Returns an item's current state and available units.
     pub(crate) async fn offer(&self, id: u64) -> Result<Option<Offer>, Refusal> {
         self.follow().await?;
         let Some(item) = self.item(id).await? else {
@@ -270,7 +270,7 @@ impl Catalogue {
         Ok(self.offers(vec![item]).await?.pop())
     }
 
-    /// An item by its number, also one that is gone.
+    /// Returns an item by id, even a withdrawn one.
     pub(crate) async fn item(&self, id: u64) -> Result<Option<Arc<Item>>, Refusal> {
         if let Some(item) = self.known.read().items.get(&id) {
             return Ok(Some(Arc::clone(item)));
@@ -294,7 +294,7 @@ impl Catalogue {
         Ok(offers.collect())
     }
 
-    /// Learns what changed. Of many who ask at the same time one looks, and the others hear of it.
+    /// Refreshes the cache. Concurrent callers share one refresh.
     pub(crate) async fn follow(&self) -> Result<(), Refusal> {
         let asked = Instant::now();
         let mut looked = self.looked.lock().await;

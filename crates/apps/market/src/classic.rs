@@ -26,7 +26,7 @@ const TEXTS_MAX: usize = 3 << 20;
 /// The header with a purchase's idempotency key.
 pub const REQUEST_KEY: &str = "idempotency-key";
 
-/// Notifications that wait in one stream for their reader.
+/// Capacity of a notification stream's buffer.
 const STREAM_MAX: usize = 64;
 
 /// The service.
@@ -37,8 +37,8 @@ pub(crate) struct Classic {
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// An outcome in the original's words. `FAILED` says that nothing was done: where the market can't answer at
-/// all, the call fails instead, and clients try again.
+/// Converts an outcome to the original's status. `FAILED` means that nothing was done; if the
+/// market cannot answer at all, the call itself fails and clients retry.
 fn told<T: Default>(outcome: Result<T, Refusal>) -> Result<(i32, String, T), Status> {
     match outcome {
         Ok(done) => Ok((pb::Status::Success.into(), String::new(), done)),
@@ -82,7 +82,7 @@ fn item(item: &goods::Item, left: i64, price: Money) -> pb::Item {
     }
 }
 
-/// The item that a notice is about, as it was then; nothing for news that the original doesn't know.
+/// The item of a notice, as of that notice; `None` for events that the original lacks.
 pub(crate) async fn as_item(
     catalogue: &Catalogue,
     notice: &Notice,
@@ -95,7 +95,7 @@ pub(crate) async fn as_item(
 }
 
 impl Classic {
-    /// As many of the found items as a reply may have, and what to say if that isn't all.
+    /// Truncates the results to fit a reply, with a message if any were left out.
     fn shown((offers, count): (Vec<Offer>, usize)) -> (Vec<pb::Item>, String) {
         let mut room = TEXTS_MAX;
         let fits = |offer: &&Offer| {
@@ -377,7 +377,7 @@ impl Market for Classic {
     }
 }
 
-/// Sends notices behind a number, then new ones as they come.
+/// Streams the notices after a sequence number, then new ones as they arrive.
 async fn stream(
     shop: &Shop,
     party: &Party,

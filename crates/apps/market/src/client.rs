@@ -36,7 +36,7 @@ pub fn office(address: &str) -> Result<OfficeClient<Channel>, tonic::transport::
     Ok(OfficeClient::new(channel(address, None)?))
 }
 
-/// Listens for a market's calls.
+/// The listener for a market's callbacks.
 #[derive(Debug)]
 pub struct Ear {
     listener: listen::Listener,
@@ -77,7 +77,7 @@ impl Ear {
         })
     }
 
-    /// Where it listens, with the port that the system chose.
+    /// The bound address, with the port that the system chose.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.listener.local_addr()

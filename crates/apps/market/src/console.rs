@@ -5,18 +5,18 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-/// Lines that may wait for a slow terminal; more are left out.
+/// Lines queued for a slow terminal; further ones are dropped.
 const WAITING_MAX: usize = 10_000;
 
-/// Lines that come so soon after others are printed together.
+/// Lines within this interval are printed in one batch.
 const TOGETHER: Duration = Duration::from_millis(5);
 
-/// Prints lines to standard output, and never makes a caller wait. Cheap to clone.
+/// Prints lines to standard output without blocking the caller. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Console(Option<SyncSender<String>>);
 
 impl Console {
-    /// One that prints nothing.
+    /// A console that prints nothing.
     #[must_use]
     pub const fn silent() -> Self {
         Self(None)

@@ -19,27 +19,27 @@ use crate::integrations::Tasks;
 use crate::notifier::Notifier;
 use crate::records::{Records, as_loaded, unreadable};
 
-/// Requests that may wait; more are refused at once.
+/// Capacity of the request queue; further requests are refused immediately.
 const WAITING_MAX: usize = 20_000;
 
 /// The lifetime of an idle server's marker: longer than any transaction can be in flight.
 const MARKER_LIFE: Duration = Duration::from_hours(24);
 
-/// Between two attempts to learn what became of a transaction.
+/// The delay between attempts to resolve a transaction's unknown outcome.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The date, by this machine's clock.
+/// The current wall-clock time.
 pub(crate) fn now() -> Moment {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let millis = since.map_or(0, |since| since.as_millis());
     Moment::from_millis(u64::try_from(millis).unwrap_or(u64::MAX))
 }
 
-/// Takes requests. Cheap to clone.
+/// A handle for submitting requests. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Counter(mpsc::Sender<Box<dyn Request>>, Arc<Tasks>);
 
-/// The task behind the counter.
+/// The task that batches and commits the requests.
 #[derive(Debug)]
 pub(crate) struct Clerk {
     desk: Desk,
@@ -48,7 +48,7 @@ pub(crate) struct Clerk {
     notifier: Notifier,
 }
 
-/// A counter. `name` must be new.
+/// Creates the handle and its task. `name` must never have been used before.
 pub(crate) fn open(
     records: Records,
     name: &str,
@@ -66,7 +66,8 @@ pub(crate) fn open(
 }
 
 impl Counter {
-    /// Has a rule decided and its changes written. It may run several times, and counts once.
+    /// Runs a rule and commits its changes. It may be evaluated several times, but takes effect
+    /// once.
     pub(crate) async fn run<T, R>(&self, mut rule: R) -> Result<T, Refusal>
     where
         T: Send + 'static,
@@ -94,11 +95,11 @@ impl Counter {
 }
 
 impl Clerk {
-    /// Serves until all counters are gone.
+    /// Serves until all handles are dropped.
     ///
     /// # Errors
     ///
-    /// When the store has failed for good.
+    /// When the store has failed permanently.
     pub(crate) async fn serve(mut self) -> Result<(), StoreError> {
         loop {
             // What the desk doesn't take now waits in the channel, which has an end.
@@ -210,10 +211,10 @@ async fn execute(store: &Store, marker: &Key, commit: &Commit) -> Result<Written
     Ok(Written::Nothing(read.collect()))
 }
 
-/// What a transaction did.
+/// A transaction's outcome.
 enum Written {
-    /// All; with the new versions.
+    /// It committed, with these new versions.
     All(Vec<u64>),
-    /// Nothing; with what was read instead.
+    /// It conflicted, and read these records back.
     Nothing(Vec<Loaded>),
 }

@@ -212,7 +212,7 @@ const SELLERS: &[(&str, Category, &[Sample])] = &[
     ),
 ];
 
-/// Stars that some goods have, by their numbers.
+/// Sample ratings, chosen by item id.
 const STARS: [&[i64]; 7] = [
     &[5, 5, 4],
     &[4],
@@ -223,7 +223,7 @@ const STARS: [&[i64]; 7] = [
     &[4, 4, 5, 5],
 ];
 
-/// Why the shop isn't filled.
+/// The reason why the demo data was not loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DemoError {
     #[error(transparent)]

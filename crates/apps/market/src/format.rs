@@ -11,19 +11,19 @@ use tracing::info;
 
 use crate::server::ServeError;
 
-/// Where the version stands, and what it is.
+/// The key of the format version, and its values.
 pub(crate) const FORMAT: &[u8] = b"market/format";
 const VERSION: &[u8] = b"3";
 const SECOND: &[u8] = b"2";
 const FIRST: &[u8] = b"1";
 
-/// What the keys of all records begin with.
+/// The key prefix of all records.
 const ALL: &[u8] = b"market/";
 
 /// Records that move in one transaction.
 const TOGETHER: usize = 500;
 
-/// Makes sure that this program knows how the market's records are written, and that they are as it writes them.
+/// Checks the stored format version, and migrates older formats to the current one.
 pub(crate) async fn open(store: &Store) -> Result<(), ServeError> {
     loop {
         let next = match store.get(FORMAT).await? {

@@ -127,7 +127,7 @@ pub(crate) fn spawn(site: &Arc<Site>, tasks: &mut JoinSet<()>) {
     tasks.spawn(pictures::sweep(Arc::clone(site)));
 }
 
-/// Adds e-mail to each request's transaction, and wakes the tasks that its commit gives work.
+/// Adds e-mail to each request's transaction, and wakes the background tasks after its commit.
 #[derive(Debug)]
 pub(crate) struct Tasks {
     pub(crate) mail: Option<Notify>,

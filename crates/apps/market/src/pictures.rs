@@ -130,7 +130,7 @@ impl Pictures {
     }
 }
 
-/// Runs blocking work under a permit, which it keeps even if the caller goes away.
+/// Runs blocking work under a permit, which it keeps even if the caller is cancelled.
 async fn blocking<T: Send + 'static>(
     permits: &Arc<Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,

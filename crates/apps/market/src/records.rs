@@ -14,10 +14,10 @@ use tokio::task::JoinSet;
 /// The limit on one caller's reads in flight.
 const READS: usize = 32;
 
-/// Records that are asked for in one call to a cluster.
+/// Records per batched read from a cluster.
 const TOGETHER: usize = 128;
 
-/// The market's records, as they are in the database now.
+/// Uncached read access to the market's records.
 #[derive(Clone, Debug)]
 pub(crate) struct Records {
     pub(crate) store: Store,
@@ -25,7 +25,7 @@ pub(crate) struct Records {
     pub(crate) cluster: Option<Client>,
 }
 
-/// Bundles of notices that are read one by one; of more, a list is quicker.
+/// Bundles of notices that are read individually; for more, a prefix listing is faster.
 const BUNDLES_MAX: usize = 4;
 
 /// Converts a store error into the refusal of a read-only request.
@@ -34,7 +34,7 @@ pub(crate) fn unreadable(error: &StoreError) -> Refusal {
 }
 
 impl Records {
-    /// Those of a store that is open, and where it is.
+    /// Creates a reader for an open store at `location`.
     pub(crate) fn new(store: Store, location: &Location) -> Result<Self, StoreError> {
         let cluster = match location {
             Location::Cluster(addresses) => {
@@ -45,7 +45,7 @@ impl Records {
         Ok(Self { store, cluster })
     }
 
-    /// Reads one.
+    /// Reads one record.
     pub(crate) async fn get<E: Entity>(&self, id: &E::Id) -> Result<Option<E>, Refusal> {
         let key = E::key(id);
         let found = self.store.get(key.as_str().as_bytes()).await;
@@ -54,7 +54,7 @@ impl Records {
         record.transpose()
     }
 
-    /// Reads several; what isn't there is left out.
+    /// Reads several records, omitting missing ones.
     pub(crate) async fn many<E: Entity>(&self, keys: Vec<Key>) -> Result<Vec<(Key, E)>, Refusal> {
         let loaded = self.load(keys).await.map_err(|error| unreadable(&error))?;
         let found = loaded
@@ -67,7 +67,7 @@ impl Records {
         decoded.collect()
     }
 
-    /// Reads records as the rules want them, in the order of the keys.
+    /// Reads records with their versions, for the rules, in the order of the keys.
     pub(crate) async fn load(&self, mut keys: Vec<Key>) -> Result<Vec<Loaded>, StoreError> {
         let part = match self.cluster {
             Some(_) => TOGETHER,
@@ -116,7 +116,7 @@ impl Records {
         Ok(loaded)
     }
 
-    /// All records whose keys begin in one of these ways.
+    /// Lists all records under these key prefixes.
     pub(crate) fn under(&self, prefixes: impl IntoIterator<Item = String>) -> Pages {
         Pages {
             store: self.store.clone(),
@@ -148,7 +148,7 @@ impl Records {
         Ok(Listing { records, next })
     }
 
-    /// The ledger's records of a date, of a part of one, or all.
+    /// Lists the ledger's records for a date or a date prefix; all if it is empty.
     pub(crate) async fn ledger(&self, date: &str) -> Result<Pages, Refusal> {
         let mut hours = self.under([HOURS.to_owned()]);
         let mut prefixes = Vec::new();
@@ -161,7 +161,8 @@ impl Records {
 
     /// A party's next notices after a sequence number.
     ///
-    /// Mostly there are few. They are found by their keys: a bundle's first number leads to the bundle before it.
+    /// There are usually few, so they are read by key: a bundle's first number gives the key of the
+    /// previous bundle.
     pub(crate) async fn notices(&self, party: &Party, after: u64) -> Result<Vec<Notice>, Refusal> {
         let mut last = self.get::<Inbox>(party).await?.unwrap_or_default().last;
         let mut bundles = Vec::new();
@@ -217,7 +218,7 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    /// The next ones, in the order of their keys and of the prefixes; nothing at the end.
+    /// The next page, ordered by prefix and then by key; `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<(Bytes, Found)>>, Refusal> {
         while let Some(prefix) = self.prefixes.front() {
             let page = self.store.page(prefix.as_bytes(), self.after.as_deref());
@@ -234,8 +235,8 @@ impl Pages {
     }
 }
 
-/// What a cluster has under these keys; nothing if it doesn't answer to all at once. Who asks for one after the other
-/// is sent to another node then.
+/// Reads the keys from a cluster in one batch. Returns `None` if the batch fails; the caller then
+/// falls back to single reads, which fail over to another node.
 async fn read_together(cluster: &Client, keys: &[Key]) -> Option<Vec<Option<Found>>> {
     let reads = keys.iter().map(|key| {
         let key = Bytes::copy_from_slice(key.as_str().as_bytes());

@@ -45,16 +45,16 @@ const NEWS_MAX: usize = 100_000;
 /// The limit on concurrent calls of one connection.
 const STREAMS_MAX: u32 = 1_024;
 
-/// Idle connections are asked whether they are still there.
+/// The keepalive interval of idle connections.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The grace period for requests in flight at shutdown.
 const GOODBYE: Duration = Duration::from_secs(5);
 
-/// Before a watch that failed is begun again.
+/// The delay before a failed watch is restarted.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How a server runs.
+/// Server configuration.
 #[derive(Debug)]
 pub struct Config {
     /// Where the gRPC services listen.
@@ -65,7 +65,7 @@ pub struct Config {
     pub reach: Reach,
     /// The TLS configuration, if any. With TLS, plaintext callbacks go only to this machine.
     pub tls: Option<Tls>,
-    /// Where the market is kept.
+    /// The location of the market's store.
     pub store: Location,
     /// The destination of event messages.
     pub console: Console,
@@ -73,7 +73,7 @@ pub struct Config {
     pub seed: u64,
 }
 
-/// The shop on the web.
+/// The web shop's configuration.
 #[derive(Debug)]
 pub struct Web {
     /// The listen address.
@@ -90,7 +90,7 @@ pub struct Web {
 }
 
 impl Web {
-    /// Listens; nothing if it can't, and needn't.
+    /// Binds the listener; `None` if that fails and the shop is optional.
     fn listener(&self, reach: Reach) -> Result<Option<Listener>, ServeError> {
         let socket = listen::bind(&self.listen, reach);
         match socket.and_then(listen::Socket::listener) {
@@ -114,7 +114,7 @@ pub enum ServeError {
     /// The web shop's address cannot be bound.
     #[error("cannot bind the web shop's listener")]
     ListenWeb(#[source] listen::Error),
-    /// The shop on the web failed.
+    /// Serving the web shop failed.
     #[error("the web shop failed")]
     ServeWeb(#[source] std::io::Error),
     /// The accounts cannot be opened.
@@ -142,7 +142,7 @@ pub enum ServeError {
     Serve(#[from] tonic::transport::Error),
 }
 
-/// A market server that listens, and is about to serve.
+/// A market server whose listeners are bound, ready to run.
 #[derive(Debug)]
 pub struct Server {
     listener: Listener,
@@ -370,7 +370,7 @@ async fn load_catalogue(records: &Records) -> Result<Arc<Catalogue>, ServeError>
     Ok(Arc::new(catalogue))
 }
 
-/// Serves the shop on the web, if there is one.
+/// Serves the web shop, if it is enabled.
 fn serve_web(
     arrivals: Option<Arrivals>,
     site: &Arc<Site>,
@@ -424,7 +424,7 @@ async fn serve_grpc(
     Ok(served.await?)
 }
 
-/// Rings for news that came through other servers of the same cluster, for ever.
+/// Watches the cluster and signals the notices that other servers write. Never returns.
 async fn follow(cluster: Client, notifier: Notifier) {
     loop {
         let mut watch = cluster.watch(Inbox::PREFIX, None);

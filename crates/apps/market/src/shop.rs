@@ -19,19 +19,19 @@ use crate::counter::{Counter, now};
 use crate::notifier::{Notifier, Subscription};
 use crate::records::{Records, unreadable};
 
-/// Changes whose wishers wait to be told here; others are found by looking.
+/// Capacity of the queue of fan-out tasks. Tasks that overflow it are found by polling.
 pub(crate) const FANS_MAX: usize = 10_000;
 
-/// Who waits for news hears so often that there is none: proxies close a connection that is silent for a minute.
+/// The heartbeat interval of notification streams: proxies close a connection after an idle minute.
 const SILENCE: Duration = Duration::from_secs(40);
 
-/// How often changes are looked for that a server left behind.
+/// The interval of polling for fan-out tasks that a server left unfinished.
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// How often fully reserved items are checked for holds that have ended.
 const HOLD_POLL: Duration = Duration::from_secs(2);
 
-/// A market server's inside.
+/// A market server's shared state.
 #[derive(Debug)]
 pub(crate) struct Shop {
     pub(crate) records: Records,
@@ -39,7 +39,7 @@ pub(crate) struct Shop {
     pub(crate) catalogue: Arc<Catalogue>,
     pub(crate) notifier: Notifier,
     pub(crate) console: Console,
-    /// In which money things are put on sale on the web.
+    /// The currency of new web shop items.
     pub(crate) currency: Currency,
     /// A name that no other server has or had.
     pub(crate) name: Arc<str>,
@@ -49,7 +49,7 @@ pub(crate) struct Shop {
 }
 
 impl Shop {
-    /// A key for a request that has none.
+    /// Generates an idempotency key for a request that has none.
     pub(crate) fn new_key(&self) -> String {
         format!(
             "{}-{}",
@@ -58,7 +58,7 @@ impl Shop {
         )
     }
 
-    /// Has those told who wished for an item.
+    /// Queues the task that notifies an item's wishers.
     pub(crate) fn tell(&self, fan: Option<FanId>) {
         if let Some(fan) = fan {
             // If there are too many, it is found by looking.
@@ -114,7 +114,7 @@ impl Shop {
         drop(closing.wait_for(|closing| *closing).await);
     }
 
-    /// Tells wishers, for ever: of what this server changed, and of what another one left behind.
+    /// Runs fan-out tasks: this server's, and those that another left unfinished. Never returns.
     pub(crate) async fn tell_wishers(&self, mut fans: mpsc::Receiver<FanId>) {
         let mut left_behind = self.left_behind().await;
         loop {

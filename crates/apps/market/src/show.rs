@@ -4,15 +4,15 @@ use market_core::goods::Category;
 use market_core::{Currency, Money};
 use market_proto::classic::v1 as pb;
 
-/// Between items.
+/// The separator between items.
 const BETWEEN: &str = "\u{2013}";
 
-/// Whose view of an item it is.
+/// The client program whose format is used.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum View {
-    /// A seller's.
+    /// The seller's format.
     Seller,
-    /// A buyer's.
+    /// The buyer's format.
     Buyer,
 }
 

@@ -53,7 +53,7 @@ const FORM_BYTES_MAX: usize = 64 << 10;
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// What all pages use.
+/// The state shared by all handlers.
 #[derive(Debug)]
 pub(crate) struct Site {
     pub(crate) shop: Arc<Shop>,
@@ -63,17 +63,17 @@ pub(crate) struct Site {
     pub(crate) traffic: Arc<Traffic>,
 }
 
-/// A page, or why there is none.
+/// A handler's result.
 type Page = Result<Response, PageError>;
 
-/// Where a connection comes from, and whether others could read along.
+/// A connection's peer address, and whether it is encrypted.
 #[derive(Clone, Copy, Debug)]
 struct Peer {
     address: SocketAddr,
     is_encrypted: bool,
 }
 
-/// The listener as `axum` wants it.
+/// Adapts the listener to `axum`.
 struct Incoming(Arrivals);
 
 impl axum::serve::Listener for Incoming {
@@ -98,7 +98,7 @@ impl Connected<IncomingStream<'_, Incoming>> for Peer {
     }
 }
 
-/// Go there: the answer to a form.
+/// The redirect that answers a form submission.
 fn see(page: &str) -> Response {
     match HeaderValue::from_str(page) {
         Ok(page) => (StatusCode::SEE_OTHER, [(header::LOCATION, page)]).into_response(),
@@ -174,7 +174,7 @@ async fn nowhere() -> PageError {
     PageError::not_found()
 }
 
-/// What never changes while the server runs.
+/// The routes of static files.
 fn files() -> Router {
     let file = |kind: &'static str, text: &'static str| {
         get(move || async move {

@@ -64,7 +64,7 @@ fn said(status: &tonic::Status) -> &str {
     }
 }
 
-/// Until the end of the input. The game goes on until it has read all lines.
+/// Forwards standard input until it ends. The game continues until it has read all lines.
 fn read(lines: &mpsc::Sender<PlayRequest>) {
     for line in super::input_lines() {
         if lines.blocking_send(PlayRequest { line }).is_err() {

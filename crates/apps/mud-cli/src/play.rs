@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use wire::Target;
 
-/// Lines that wait for the game, and what it has said that isn't shown yet.
+/// Capacity of the queues of input lines and of server messages.
 const LINES_MAX: usize = 1_024;
 
 /// The command that signs out.

@@ -119,7 +119,7 @@ fn tls_reach(options: &Options) -> Reach {
     Reach::of_flags(options.reach == Reach::Anybody, options.tls.is_some())
 }
 
-/// Makes the checks of a start, without starting.
+/// Runs the start-up checks, without starting.
 pub(super) async fn check_settings(args: ServeArgs) -> Result<()> {
     let geo_tls = args.geo_tls_dir.as_deref();
     let geo_tls = geo_tls.map(|dir| Tls::open_server(dir, Demand::Always));

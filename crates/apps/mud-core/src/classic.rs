@@ -20,13 +20,13 @@ const ATTEMPT: Duration = Duration::from_secs(4);
 /// A kind of computer.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Hardware {
-    /// The first.
+    /// The starting kind.
     Cpu,
-    /// Ten times as good.
+    /// Ten times as powerful as a CPU.
     Gpu,
-    /// And again.
+    /// Ten times as powerful as a GPU.
     Asic,
-    /// And again.
+    /// Ten times as powerful as an ASIC.
     Quantum,
     /// The best.
     DarkMatter,
@@ -42,7 +42,7 @@ impl Hardware {
         Self::DarkMatter,
     ];
 
-    /// As it is typed.
+    /// The name that players type.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,7 +54,7 @@ impl Hardware {
         }
     }
 
-    /// Coins for one.
+    /// The price of one unit, in coins.
     #[must_use]
     pub const fn price(self) -> u64 {
         [1, 5, 25, 125, 625][self as usize]
@@ -103,7 +103,7 @@ impl Computers {
         self.0[kind as usize]
     }
 
-    /// More of one kind.
+    /// Adds computers of one kind.
     pub const fn add(&mut self, kind: Hardware, count: u64) {
         self.0[kind as usize] = self.0[kind as usize].saturating_add(count);
     }
@@ -115,7 +115,8 @@ impl Computers {
         each.into_iter().fold(0, u64::saturating_add)
     }
 
-    /// Three of four of a kind burn. True if nothing at all was left; then there is one cpu again.
+    /// Destroys three quarters of a kind. Returns true if no computer is left, and then grants one
+    /// cpu.
     pub fn burn(&mut self, kind: Hardware) -> bool {
         self.0[kind as usize] /= 4;
         let is_over = self.0.iter().all(|&count| count == 0);
@@ -125,7 +126,7 @@ impl Computers {
         is_over
     }
 
-    /// The kinds of which there is any.
+    /// The kinds that are owned, with their counts.
     pub fn kinds(&self) -> impl Iterator<Item = (Hardware, u64)> {
         let all = Hardware::ALL.map(|kind| (kind, self.count(kind)));
         all.into_iter().filter(|(_, count)| *count > 0)
@@ -161,7 +162,7 @@ impl Level {
         Self::Retired,
     ];
 
-    /// As it is shown.
+    /// The display name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -174,13 +175,13 @@ impl Level {
         }
     }
 
-    /// The level of a name.
+    /// Parses a level's name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.name() == name)
     }
 
-    /// Steps of its problem. Who is retired has none.
+    /// The size of its problem in steps; `None` for the last level.
     #[must_use]
     pub const fn steps(self) -> Option<u64> {
         match self {
@@ -193,7 +194,7 @@ impl Level {
         }
     }
 
-    /// The one after it.
+    /// The next level.
     #[must_use]
     pub const fn next(self) -> Self {
         match self {
@@ -205,7 +206,7 @@ impl Level {
         }
     }
 
-    /// The best computer that is sold to it: each level unlocks one.
+    /// The best computer that a player of this level can buy; each level unlocks one.
     #[must_use]
     pub const fn best(self) -> Hardware {
         match self {
@@ -233,7 +234,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// The problem of a level, of which so many steps were ever done.
+    /// The problem of a level, given the total steps done so far.
     #[must_use]
     pub fn new(level: Level, done: i64) -> Option<Self> {
         let done = u64::try_from(done).unwrap_or(0);
@@ -267,15 +268,15 @@ pub fn mine(prng: &mut Prng, computers: &Computers) -> Option<u64> {
 /// The outcome of an attempt to solve.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Attempt {
-    /// Three of four computers of a kind burn.
+    /// Three quarters of the computers of this kind burn.
     Burns(Hardware),
-    /// All computers did what they can.
+    /// All computers contribute their power.
     Works,
-    /// It led nowhere.
+    /// The attempt has no effect.
     Fails,
 }
 
-/// One attempt at a problem: a die with 20 sides.
+/// Draws the outcome of an attempt with a 20-sided die.
 pub fn attempt(prng: &mut Prng, computers: &Computers) -> Attempt {
     let kinds: Vec<Hardware> = computers.kinds().map(|(kind, _)| kind).collect();
     match prng.below(20) {

@@ -10,11 +10,11 @@ use crate::words::closest;
 /// A command handler. `who` is the player's id, and `rest` the text after the command.
 type Run = fn(&mut Game, who: &str, rest: &str);
 
-/// Something that can be typed.
+/// A player command.
 pub(crate) struct Command {
     /// The name, then its aliases. A prefix of the name selects the first match in the table.
     pub(crate) names: &'static [&'static str],
-    /// With what follows it.
+    /// The syntax, with arguments.
     usage: &'static str,
     help: &'static str,
     topic: Topic,
@@ -80,7 +80,7 @@ const fn command(
 /// Commands that an exit of the same name cannot hide: players and builders need a way out.
 pub(crate) const ESSENTIAL: [&str; 5] = ["help", "home", "look", "quit", "undo"];
 
-/// All commands. Where several begin with what was typed, the first one is meant.
+/// All commands. An ambiguous prefix selects the first match.
 pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["look", "l", "examine", "x", "read"],
@@ -490,7 +490,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     all.map(|command| command.names[0])
 }
 
-/// The command that a word means.
+/// Finds a command by name, alias or prefix.
 pub(crate) fn find(word: &str, may: impl Fn(&Command) -> bool) -> Option<&'static Command> {
     let word = word.to_lowercase();
     let exact = |command: &&Command| command.names.contains(&word.as_str());
@@ -499,7 +499,7 @@ pub(crate) fn find(word: &str, may: impl Fn(&Command) -> bool) -> Option<&'stati
     all.clone().find(exact).or_else(|| all.find(begins))
 }
 
-/// The command that was probably meant.
+/// Suggests a command for a misspelled word.
 pub(crate) fn meant(word: &str, may: impl Fn(&Command) -> bool) -> Option<&'static str> {
     let all = COMMANDS.iter().filter(|command| may(command));
     closest(word, all.flat_map(|command| command.names).copied())
@@ -520,7 +520,7 @@ pub(crate) fn overview(may: impl Fn(&Command) -> bool) -> String {
     text
 }
 
-/// All about one command.
+/// The help page of a command.
 pub(crate) fn page(command: &Command) -> String {
     let mut text = format!("{}\n{}", title(command.usage), command.help);
     if let [_, others @ ..] = command.names

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::words::normalized;
 
-/// Directions: the name, the short one, the way back, and the step on a map (right, down).
+/// Directions: the name, its abbreviation, its opposite, and the offset on a map (right, down).
 const DIRECTIONS: [(&str, &str, &str, (i32, i32)); 10] = [
     ("north", "n", "south", (0, -1)),
     ("east", "e", "west", (1, 0)),
@@ -25,13 +25,13 @@ pub(crate) fn direction(word: &str) -> String {
     found.map_or(word, |(name, ..)| (*name).to_owned())
 }
 
-/// The way back from a direction.
+/// The opposite of a direction.
 pub(crate) fn back_from(way: &str) -> Option<&'static str> {
     let found = DIRECTIONS.iter().find(|(name, ..)| *name == way);
     found.map(|(_, _, back, _)| *back)
 }
 
-/// The step on a map.
+/// A direction's offset on a map.
 pub(crate) fn step_of(way: &str) -> Option<(i32, i32)> {
     let found = DIRECTIONS.iter().find(|(name, ..)| *name == way);
     found.map(|(.., step)| *step)

@@ -58,9 +58,9 @@ use rewards::Rewards;
 use trading::Offer;
 use working::Work;
 
-/// Lines of one connection that wait for their turn.
+/// The limit on queued lines per connection.
 const QUEUE_MAX: usize = 100;
-/// Letters of one line that are read.
+/// Input lines are truncated to this many characters.
 const LINE_MAX: usize = 1_000;
 
 /// Rate limit per connection: a token bucket with this cost per command, and this burst.
@@ -72,9 +72,9 @@ const LINGER: Duration = Duration::from_secs(10 * 60);
 /// Lines buffered for a disconnected player.
 const MISSED_MAX: usize = 200;
 
-/// Between two signs of life to other regions.
+/// The interval of heartbeats to other regions.
 const BEAT: Duration = Duration::from_secs(2);
-/// Keys that one region's talk goes around.
+/// The size of the ring of keys to which a region writes its messages.
 const TALKS: u64 = 256;
 
 /// A connection.
@@ -111,13 +111,13 @@ pub struct Vitals {
     pub name: String,
     /// The level.
     pub level: String,
-    /// Coins, as far as they are known.
+    /// The cached balance.
     pub coins: u64,
     /// The player's power.
     pub power: u64,
     /// Steps until the problem of the level is solved.
     pub left: u64,
-    /// All its steps.
+    /// The problem's total steps.
     pub steps: u64,
 }
 
@@ -178,7 +178,7 @@ pub struct Game {
     sessions: BTreeMap<SessionId, Session>,
     /// Connections that draw no maps.
     mapless: BTreeSet<SessionId>,
-    /// Other regions, and when they were last heard.
+    /// Other regions, with the time of their last heartbeat.
     regions: BTreeMap<String, Instant>,
     edits: BTreeMap<String, Edit>,
     complaints: BTreeMap<String, Complaint>,
@@ -187,16 +187,16 @@ pub struct Game {
     pending: BTreeMap<Ticket, (Pending, Vec<Write>)>,
     tickets: Ticket,
     talks: u64,
-    /// Own writes of which the store hasn't told yet how they went.
+    /// The number of local writes per key that the store has not reported yet.
     unheard: BTreeMap<String, u32>,
     wakes: BTreeSet<(Instant, Wake)>,
     is_open: bool,
     /// State saved by the previous run; consumed by `open`.
     rest: Option<Rest>,
     errands: BTreeMap<String, Errand>,
-    /// The last run ended as planned, ..
+    /// Whether the previous run shut down cleanly.
     rested: bool,
-    /// .. and had asked these connections something.
+    /// The sign-in stages of the connections that outlived the previous run.
     stages: BTreeMap<u64, Stage>,
     output: Output,
 }
@@ -224,16 +224,16 @@ struct Person {
     seen_in: Option<String>,
     session: Option<SessionId>,
     missed: VecDeque<String>,
-    /// Lines of before a restart.
+    /// Input that was queued before a restart.
     typed: VecDeque<String>,
     leaves_at: Option<Instant>,
     work: Option<Work>,
     /// The target of `reply`.
     last_from: Option<String>,
-    /// As far as is known.
+    /// The cached balance.
     coins: u64,
     problem_left: u64,
-    /// The room and the state of the map that programs know, and the rest.
+    /// The room, map version and status last sent to the client.
     shown: (Option<(String, u64)>, Option<Vitals>),
 }
 
@@ -246,7 +246,7 @@ struct Session {
     queue: VecDeque<String>,
     is_flooding: bool,
     free_at: Instant,
-    /// For an answer: nothing is read until it comes.
+    /// Set while a request is in flight; input is not processed until it completes.
     waits: bool,
     /// Reads of the balance and the problem after sign-in. Input waits for them too.
     loading: Vec<Ticket>,
@@ -367,7 +367,7 @@ impl Game {
         self.wakes.insert((self.now.after(span), wake));
     }
 
-    /// A sign of life for other regions.
+    /// Publishes a heartbeat to other regions.
     fn beat(&mut self) {
         let at_ms = self.now_ms();
         self.keep(key("region", &self.region), Some(encode(&Beat { at_ms })));
@@ -420,7 +420,7 @@ impl Game {
         }
     }
 
-    /// Lets a connection go on that has waited for an answer.
+    /// Resumes a connection's input after a request has completed.
     fn go_on(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.waits = false;
@@ -541,7 +541,7 @@ impl Game {
             .unwrap_or_default()
     }
 
-    /// Milliseconds since 1970.
+    /// The Unix time in milliseconds.
     fn now_ms(&self) -> u64 {
         self.now.as_nanos() / 1_000_000
     }

@@ -7,7 +7,7 @@ use unicode_security::{RestrictionLevel, RestrictionLevelDetection as _, skeleto
 
 const LETTERS_MAX: usize = 16;
 
-/// Names that would confuse.
+/// Reserved names.
 const TAKEN: [&str; 9] = [
     "me",
     "all",
@@ -26,7 +26,7 @@ pub enum NameError {
     /// Too short, too long, or not made of ordinary letters of one writing system.
     #[error("a name has 2 to 16 ordinary letters of one alphabet, and nothing else")]
     Letters,
-    /// It means something.
+    /// The name is reserved.
     #[error("this word means something else here")]
     Means,
 }
@@ -74,7 +74,7 @@ pub(crate) fn skeletons(name: &str) -> [String; 2] {
     [typed, shown(name)].map(|form| skeleton(&form).collect())
 }
 
-/// A name as it is shown: with a capital.
+/// The display form of a name: capitalized.
 pub(crate) fn shown(name: &str) -> String {
     let mut letters = name.trim().chars();
     let first = letters.next().map(char::to_uppercase);

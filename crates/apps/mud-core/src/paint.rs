@@ -14,15 +14,15 @@ pub enum Style {
     Person,
     /// An object.
     Thing,
-    /// A way out, or something to type.
+    /// An exit, or a command to type.
     Exit,
     /// Coins.
     Coins,
     /// Words written by a player or spoken by an NPC.
     Talk,
-    /// It went well.
+    /// A success.
     Good,
-    /// It went wrong.
+    /// A failure.
     Bad,
 }
 
@@ -39,7 +39,7 @@ impl Style {
         (Self::Bad, 'i', "bad"),
     ];
 
-    /// Its name, for programs.
+    /// The name that clients receive.
     #[must_use]
     pub const fn name(self) -> &'static str {
         Self::ALL[self as usize].2
@@ -92,7 +92,7 @@ pub fn coins(count: u64) -> String {
     paint(Style::Coins, &format!("{} {unit}", number(count)))
 }
 
-/// A number that can be read: `12,000`.
+/// Formats a number with thousands separators: `12,000`.
 #[must_use]
 pub fn number(count: u64) -> String {
     let digits = count.to_string();
@@ -106,7 +106,7 @@ pub fn number(count: u64) -> String {
     text
 }
 
-/// The pieces of a text, in order.
+/// Splits a text into its styled spans.
 #[must_use]
 pub fn spans(text: &str) -> Vec<(Style, &str)> {
     let mut spans = Vec::new();
@@ -125,7 +125,7 @@ pub fn spans(text: &str) -> Vec<(Style, &str)> {
     spans
 }
 
-/// The text alone.
+/// Strips the styles.
 #[must_use]
 pub fn plain(text: &str) -> String {
     spans(text).into_iter().map(|(_, text)| text).collect()
@@ -140,7 +140,7 @@ pub fn clean(text: &str, max: usize) -> String {
     text.trim().to_owned()
 }
 
-/// Neither control characters nor those that turn the direction of a line around, or hide in it.
+/// Whether a character is safe to show: not a control, bidirectional or invisible character.
 fn is_shown(letter: char) -> bool {
     !letter.is_control()
         && !matches!(letter, '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')

@@ -15,7 +15,7 @@ pub const PREFIX: &str = "mud/";
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub(crate) struct Character {
-    /// As it is shown.
+    /// The display name.
     pub(crate) name: String,
     pub(crate) room: String,
     /// Name of the level in the world's rules.
@@ -113,11 +113,11 @@ impl From<Holdings> for StoredHoldings {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub(crate) struct Settings {
-    /// Plain lines that can be read aloud.
+    /// Screen reader mode.
     pub(crate) reader: bool,
-    /// Rooms without their description.
+    /// Omits room descriptions.
     pub(crate) brief: bool,
-    /// Nothing of the channel.
+    /// Mutes the chat channel.
     pub(crate) quiet: bool,
 }
 
@@ -146,9 +146,9 @@ pub(crate) struct Standing {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
-    /// Change the world.
+    /// May edit the world.
     Builder,
-    /// Keep order.
+    /// May moderate players.
     Moderator,
 }
 
@@ -163,7 +163,7 @@ impl Role {
     }
 }
 
-/// Something that was said in one region, for the others. Each region writes to a ring of keys.
+/// A message that one region publishes to the others. Each region writes to a ring of keys.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Talk {
     pub(crate) at_ms: u64,
@@ -183,7 +183,7 @@ pub(crate) enum Audience {
     All,
 }
 
-/// A sign of life of a region.
+/// A region's heartbeat.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Beat {
     pub(crate) at_ms: u64,
@@ -210,7 +210,7 @@ pub(crate) struct Complaint {
     pub(crate) text: String,
 }
 
-/// A moment as milliseconds since 1970.
+/// Serializes an instant as Unix milliseconds.
 pub(crate) mod moment {
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
     use stdx::Instant;

@@ -9,12 +9,12 @@ use crate::world::{Place, Thing};
 #[derive(Debug, Default)]
 pub(crate) struct Things {
     all: BTreeMap<String, Thing>,
-    /// The ids of everything that is somewhere: the same as the things say themselves.
+    /// The ids at each location; consistent with the things' own locations.
     places: BTreeMap<Place, BTreeSet<String>>,
 }
 
 impl Things {
-    /// Puts a thing into the world, or changes it.
+    /// Inserts or replaces a thing.
     pub(crate) fn insert(&mut self, id: &str, thing: Thing) {
         self.remove(id);
         let place = self.places.entry(thing.place.clone()).or_default();
@@ -28,7 +28,7 @@ impl Things {
         }
     }
 
-    /// Puts a thing somewhere else, and says how it is then.
+    /// Moves a thing, and returns its new state.
     pub(crate) fn put(&mut self, id: &str, place: Place) -> Option<&Thing> {
         let thing = self.all.get_mut(id)?;
         let before = core::mem::replace(&mut thing.place, place.clone());
@@ -63,7 +63,7 @@ impl Things {
         ids.map(|id| (id, &self[id]))
     }
 
-    /// Everything.
+    /// Iterates over all things.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Thing)> {
         self.all.iter()
     }

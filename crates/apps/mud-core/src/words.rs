@@ -2,7 +2,7 @@
 
 use unicode_normalization::UnicodeNormalization as _;
 
-/// Words that say nothing about a thing.
+/// Stop words, ignored when matching names.
 const ARTICLES: [&str; 6] = ["a", "an", "the", "some", "of", "at"];
 
 /// Collapses runs of whitespace, and of letters that render as blanks, into single spaces.
@@ -55,7 +55,7 @@ pub(crate) fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }
 
-/// `give lamp to bob`: what is before and after a small word.
+/// Splits a text at a preposition, as in `give lamp to bob`.
 pub(crate) fn around<'a>(text: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
     let at = text.to_ascii_lowercase().find(&format!(" {word} "))?;
     let (before, after) = text.split_at(at);
@@ -88,7 +88,7 @@ fn distance(one: &str, other: &str) -> usize {
     rows[one.len()][other.len()]
 }
 
-/// The word that was probably meant.
+/// The known word closest to a misspelled one.
 pub(crate) fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let max = if word.chars().count() < 5 { 1 } else { 2 };

@@ -188,7 +188,7 @@ impl Folk {
     }
 }
 
-/// Something to do, step by step.
+/// A quest: a sequence of steps with a reward.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Quest {
@@ -212,23 +212,23 @@ pub(crate) struct Quest {
 pub(crate) struct Step {
     /// The text in the quest list.
     pub(crate) task: String,
-    /// Done by going to this room ..
+    /// Completed by entering this room.
     pub(crate) visit: Option<String>,
-    /// .. or by giving this thing ..
+    /// Completed by giving this thing to the NPC `to`.
     pub(crate) bring: Option<String>,
-    /// .. to this NPC ..
+    /// The NPC that receives `bring`.
     pub(crate) to: Option<String>,
-    /// .. or by saying something that has this in it ..
+    /// Completed by saying a text that contains this.
     pub(crate) say: Option<String>,
-    /// .. in this room, or anywhere.
+    /// The room in which `say` counts; `None` for any room.
     pub(crate) at: Option<String>,
-    /// Or done as soon as this flag is set.
+    /// Completed as soon as this flag is set.
     pub(crate) flag: Option<String>,
     /// Shown when the step is done.
     pub(crate) text: String,
 }
 
-/// Something that begins again and again, and has an end.
+/// A recurring, time-limited contest.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Contest {
@@ -236,7 +236,7 @@ pub(crate) struct Contest {
     pub(crate) text: String,
     pub(crate) room: String,
     pub(crate) kind: ContestKind,
-    /// From one beginning to the next.
+    /// The interval between starts.
     pub(crate) every_minutes: u64,
     pub(crate) minutes: u64,
     /// In a fight: the steps added per participant.
@@ -300,11 +300,11 @@ impl World {
         Self::parse(Self::GATES).expect("a test parses it, too")
     }
 
-    /// Reads a file's text.
+    /// Parses a world file.
     ///
     /// # Errors
     ///
-    /// What is wrong with it, and where.
+    /// When it is invalid; the error names the problem and its location.
     pub fn parse(text: &str) -> Result<Self, WorldError> {
         // TOML keeps the carriage returns of CRLF files inside multi-line strings.
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
@@ -315,7 +315,7 @@ impl World {
         Ok(world)
     }
 
-    /// Brings everything that is compared with typed text into the form that typed text gets.
+    /// Normalizes all strings that are compared with typed text.
     fn normalize(&mut self) {
         for room in &mut self.rooms {
             canonicalize(&mut room.exits);
@@ -354,7 +354,7 @@ impl World {
             .filter(move |lock| lock.room == room && lock.exit == exit)
     }
 
-    /// A text of a file as paragraphs: single ends of lines are only there to fit the file.
+    /// Unwraps a file's text into paragraphs: single line breaks are only formatting.
     pub(crate) fn paragraphs(text: &str) -> String {
         let paragraphs = text.trim().split("\n\n");
         let joined: Vec<String> = paragraphs.map(|text| text.replace('\n', " ")).collect();
@@ -443,7 +443,7 @@ mod tests {
         assert_eq!(small.to_string(), text);
     }
 
-    /// Reads the world with a change that makes it none.
+    /// Asserts that the world fails to load with `error` once `from` is replaced by `to`.
     #[track_caller]
     fn refuses(from: &str, to: &str, error: &str) {
         assert!(SMALL.contains(from), "{from}");

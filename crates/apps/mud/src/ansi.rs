@@ -4,9 +4,9 @@ use mud_core::paint::{Style, spans};
 use unicode_segmentation::UnicodeSegmentation as _;
 use unicode_width::UnicodeWidthStr as _;
 
-/// Columns, unless the window is said to have others.
+/// The default width, unless the client reports its own.
 const WIDTH: usize = 80;
-/// Nothing can be read in less.
+/// The narrowest readable width.
 const WIDTH_MIN: usize = 20;
 /// Long lines are hard to read.
 const WIDTH_MAX: usize = 120;
@@ -54,7 +54,7 @@ impl Look {
         };
     }
 
-    /// A text as this terminal shows it, with an end of line behind each line.
+    /// Renders a text for this terminal, with each line terminated.
     #[must_use]
     pub fn render(&self, text: &str) -> String {
         let mut out = String::new();

@@ -18,9 +18,9 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::proto::classic_server::{Classic as Service, ClassicServer};
 use crate::proto::{Piece, PlayRequest, PlayResponse};
 
-/// Letters of a name.
+/// The maximum length of a name.
 const NAME_MAX: usize = 20;
-/// Attempts to mine that one can ask for at once.
+/// The limit on mining attempts per command.
 const TIMES_MAX: u64 = 1_000;
 
 /// The game at one actor.
@@ -32,7 +32,7 @@ pub struct Classic {
 }
 
 impl Classic {
-    /// The game on a region.
+    /// Creates the game on a region's local store.
     #[must_use]
     pub const fn new(local: Local) -> Self {
         Self {
@@ -41,14 +41,14 @@ impl Classic {
         }
     }
 
-    /// The same, with another length of its seconds: tests have no time.
+    /// Sets the real duration of a game second, to speed up tests.
     #[must_use]
     pub const fn with_second(mut self, second: Duration) -> Self {
         self.second = second;
         self
     }
 
-    /// The service to put on the actor's port.
+    /// The gRPC service, to be served on the actor's port.
     #[must_use]
     pub fn service(self) -> ClassicServer<Self> {
         ClassicServer::new(self)
@@ -88,7 +88,7 @@ impl Service for Classic {
 enum Trouble {
     /// The player has left.
     Gone,
-    /// The region can't go on.
+    /// The region's store failed.
     Store(Refusal),
 }
 
@@ -98,7 +98,7 @@ impl From<Refusal> for Trouble {
     }
 }
 
-/// One player at their table.
+/// One player's session.
 struct Table {
     classic: Classic,
     prng: Prng,
@@ -139,7 +139,7 @@ impl Table {
         self.to.send(Ok(response)).await.map_err(|_| Trouble::Gone)
     }
 
-    /// Asks for a line. The end of the player's lines is the end of the game.
+    /// Prompts for a line. The end of input ends the session.
     async fn ask(&mut self, prompt: &str) -> Result<String, Trouble> {
         self.send("", prompt).await?;
         match self.lines.message().await {
@@ -464,7 +464,7 @@ impl Table {
         self.say(&text).await
     }
 
-    /// Until the problem is solved, everything has burned, or the player gives up.
+    /// Makes attempts until the problem is solved, everything has burned, or the player gives up.
     async fn battle(&mut self, player: &Player) -> Result<(), Trouble> {
         let Some(begun) = player.problem else {
             return self

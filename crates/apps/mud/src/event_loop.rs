@@ -21,7 +21,7 @@ use crate::store::WorldStore;
 
 /// Capacity of the input queue. A full queue applies backpressure to the listeners.
 const INPUTS_MAX: usize = 1 << 14;
-/// Inputs that are taken together.
+/// The limit on inputs per batch.
 const BATCH: usize = 1 << 10;
 
 /// Time to wait for requests in flight at shutdown.
@@ -40,7 +40,7 @@ pub(crate) struct EventLoop {
     game: Game,
     store: WorldStore,
     accounts: Arc<Accounts>,
-    /// For answers.
+    /// Returns the results of requests to the loop.
     answers: mpsc::Sender<Input>,
     inputs: mpsc::Receiver<Input>,
     events: mpsc::Receiver<Event>,
@@ -83,7 +83,7 @@ impl EventLoop {
         })
     }
 
-    /// The time, which never runs back.
+    /// Returns the current time, kept monotonic.
     fn tick(&mut self) -> Instant {
         self.now = self.now.max(wall());
         self.now
@@ -131,7 +131,7 @@ impl EventLoop {
         }
     }
 
-    /// Has everything that was begun come to an end, and hands the rest on to the next run.
+    /// Drains the requests in flight, and saves the remaining state for the next run.
     async fn rest(mut self, text: Option<String>) -> Result<(), Refusal> {
         if let Some(text) = text {
             let now = self.tick();
@@ -160,7 +160,7 @@ impl EventLoop {
             .on_record(now, &key, event.value.as_deref(), event.is_own);
     }
 
-    /// Too much has changed at once to be told in time.
+    /// Reloads all records after the change feed has overflowed.
     async fn reload(&mut self) -> Result<(), Refusal> {
         let (records, events) = self.store.open().await?;
         self.events = events;
@@ -279,7 +279,7 @@ async fn read(mut inbox: Inbox, inputs: mpsc::Sender<Input>) {
     }
 }
 
-/// The wall's clock, as the time since 1970.
+/// The wall-clock time since the Unix epoch.
 fn wall() -> Instant {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -40,7 +40,7 @@ const fn yes() -> bool {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Arrival {
-    /// With a new connection; true if their program reads aloud.
+    /// A new connection; true if the client uses a screen reader.
     New(bool),
     /// With a valid resume token for this player.
     Back(String),
@@ -55,25 +55,25 @@ pub(crate) enum News {
     /// The game is ready, and other regions join it at this address.
     Ready(String),
     Show(SessionId, Vec<Shown>),
-    /// An administrator wants another run.
+    /// An administrator has requested a restart.
     Restart(SessionId),
 }
 
-/// The end that reads.
+/// The read half of the link.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     stream: BufReader<OwnedReadHalf>,
     line: Vec<u8>,
 }
 
-/// The end that writes.
+/// The write half of the link.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     stream: OwnedWriteHalf,
     bytes: Vec<u8>,
 }
 
-/// Both ends of a socket.
+/// Splits a socket into its read and write halves.
 pub(crate) fn ends(stream: UnixStream) -> (Inbox, Outbox) {
     let (reader, writer) = stream.into_split();
     let inbox = Inbox {
@@ -88,7 +88,7 @@ pub(crate) fn ends(stream: UnixStream) -> (Inbox, Outbox) {
 }
 
 impl Inbox {
-    /// The next message; `None` when the other side has ended.
+    /// The next message; `None` when the peer has closed the link.
     pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
         self.line.clear();
         let count = self.stream.read_until(b'\n', &mut self.line).await?;
@@ -100,7 +100,7 @@ impl Inbox {
 }
 
 impl Outbox {
-    /// Puts a message behind those that are to be sent.
+    /// Appends a message to the send buffer.
     pub(crate) fn put(&mut self, message: &impl Serialize) {
         serde_json::to_writer(&mut self.bytes, message)
             .expect("messages are made of strings and numbers");

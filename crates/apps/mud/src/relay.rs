@@ -18,7 +18,7 @@ use crate::link::{Arrival, Call, Inbox, News, Outbox, ends};
 
 /// Capacity of the input queue. When it is full, the listeners stop reading.
 const INPUTS_MAX: usize = 1 << 14;
-/// Inputs that are handed on together.
+/// The limit on inputs forwarded in one batch.
 const BATCH: usize = 1 << 10;
 
 /// Under load (`CROWD` inputs at once), input is batched for this long. Each batch costs a disk
@@ -26,10 +26,10 @@ const BATCH: usize = 1 << 10;
 const BATCH_WINDOW: Duration = Duration::from_millis(10);
 const CROWD: usize = 8;
 
-/// Turns that a connection may have to read before it is given up.
+/// Output batches queued for a connection before it is dropped.
 const SHOWN_MAX: usize = 2_048;
 
-/// A game that is away for so long is talked about.
+/// Players are notified of a restart that takes longer than this.
 const RESTART_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// An event from a listener.
@@ -50,7 +50,7 @@ pub(crate) enum Input {
 #[derive(Clone, Debug)]
 pub(crate) struct RelayHandle {
     inputs: mpsc::Sender<Input>,
-    /// Connections so far, which are their numbers, and those that play now.
+    /// The number of connections so far, which is also their id, and the number now playing.
     connections: Arc<AtomicU64>,
     playing: Arc<AtomicUsize>,
 }
@@ -101,7 +101,7 @@ impl RelayHandle {
 pub(crate) struct Signals {
     /// The address for other regions, sent when the game is ready. Closed if it exits before.
     pub(crate) ready: oneshot::Receiver<String>,
-    /// An administrator wants another run.
+    /// Restart requests from administrators.
     pub(crate) restart: mpsc::Receiver<SessionId>,
 }
 
@@ -110,7 +110,7 @@ pub(crate) struct Signals {
 enum Order {
     /// Attaches the game instance at the other end of this socket.
     Meet(UnixStream, oneshot::Sender<String>, mpsc::Sender<SessionId>),
-    /// The present run shall end.
+    /// Asks the current instance to stop.
     Rest(Option<String>),
     /// Sends text to one connection.
     Tell(SessionId, String),
@@ -215,7 +215,7 @@ impl Connections {
         self.by_id.iter_mut().map(introduce).collect()
     }
 
-    /// The game has ended without a word.
+    /// Abandons pending prompts after the game has crashed.
     fn forget_questions(&mut self) {
         for connection in self.by_id.values_mut() {
             connection.is_unheard = connection.who.is_none();
@@ -237,13 +237,13 @@ pub(crate) struct Relay {
     inputs: mpsc::Receiver<Input>,
     orders: mpsc::Receiver<Order>,
     table: Arc<Mutex<Connections>>,
-    /// Lines that wait for the next run.
+    /// Input queued for the next instance.
     held: VecDeque<Call>,
-    /// The next run, if it was there before the end of the last one was noticed.
+    /// The next instance, if it attached before the exit of the previous one was detected.
     next: Option<Attachment>,
 }
 
-/// A run at the other end, and where to say what it wants.
+/// A game instance's socket, and the channels for its readiness and restart requests.
 type Attachment = (UnixStream, oneshot::Sender<String>, mpsc::Sender<SessionId>);
 
 impl Relay {

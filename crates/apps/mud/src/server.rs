@@ -99,7 +99,7 @@ impl Options {
     }
 }
 
-/// A game that runs. Dropping it ends it.
+/// A running server. Dropping it stops the game.
 #[derive(Debug)]
 pub struct Server {
     telnet: Option<SocketAddr>,
@@ -115,7 +115,7 @@ pub struct Server {
     _temporary: Option<Temporary>,
 }
 
-/// A directory that goes with the process.
+/// A temporary directory, removed on drop.
 #[derive(Debug)]
 struct Temporary(PathBuf);
 
@@ -135,7 +135,7 @@ impl Drop for Temporary {
     }
 }
 
-/// Ports that are bound, and not open yet.
+/// Listeners that are bound but not accepting yet.
 struct Listeners {
     telnet: Option<Socket>,
     telnet_tls: Option<Socket>,
@@ -313,7 +313,7 @@ impl Drop for Server {
     }
 }
 
-/// Returns when the server stops, or is gone.
+/// Returns when the server stops or is dropped.
 pub(crate) async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _gone = stop.wait_for(|stop| *stop).await.is_err();
 }

@@ -9,7 +9,7 @@ use mud_core::{Deal, PREFIX, Refused, Write};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-/// A store that takes nothing is asked again after so long.
+/// The delay before a refused write is retried.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Capacity of the change feed. On overflow, all records are read again.

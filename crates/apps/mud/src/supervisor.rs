@@ -23,7 +23,7 @@ use crate::server::Options;
 /// Delay between attempts to start the game.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A run that was told to end and doesn't is killed after so long.
+/// An instance that does not exit within this time of a stop request is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Builds the command for a child that calls [`run()`](crate::run()) with its standard input as the
@@ -34,7 +34,7 @@ pub type MakeCommand = Box<dyn Fn() -> Result<std::process::Command, String> + S
 pub enum Home {
     /// In this process.
     Here,
-    /// In one of its own.
+    /// In a child process.
     Program(MakeCommand),
 }
 
@@ -62,7 +62,7 @@ pub enum StartError {
     /// The account store cannot be opened.
     #[error("cannot open the account store")]
     Accounts(#[from] StoreError),
-    /// The same, by the accounts.
+    /// The accounts cannot be initialized.
     #[error("cannot open the accounts")]
     People(#[from] PeopleError),
     /// An I/O error.
@@ -71,10 +71,10 @@ pub enum StartError {
     /// The game's process has exited, and has printed why.
     #[error("the game process exited: {0}")]
     Ended(ExitStatus),
-    /// The same, inside this process.
+    /// The in-process game has failed.
     #[error("the game has failed")]
     Failed,
-    /// There should be no new run now.
+    /// Starting a new instance was refused, for this reason.
     #[error("{0}")]
     Unwanted(String),
 }
@@ -116,7 +116,7 @@ impl Run {
         }
     }
 
-    /// Waits for the end of one that was told to end.
+    /// Waits for an instance to exit after a stop request.
     async fn finish(&mut self) {
         if timeout(STOP_TIMEOUT, self.end()).await.is_ok() {
             return;

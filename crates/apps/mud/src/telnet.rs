@@ -21,18 +21,18 @@ const END_OF_RECORD: u8 = 239;
 pub(crate) const ECHO: u8 = 1;
 /// RFC 858.
 pub(crate) const SUPPRESS_GO_AHEAD: u8 = 3;
-/// RFC 1091, with MTTS: the third answer says what the client can.
+/// RFC 1091, with MTTS: the third reply lists the client's capabilities.
 pub(crate) const TERMINAL_TYPE: u8 = 24;
 pub(crate) const EOR: u8 = 25;
 /// RFC 1073: the size of the window.
 pub(crate) const WINDOW: u8 = 31;
 /// RFC 2066.
 pub(crate) const CHARSET: u8 = 42;
-/// Facts for lists of games.
+/// MSSP: server details for game listings.
 pub(crate) const STATUS: u8 = 70;
-/// Everything from here on is compressed.
+/// MCCP2: compresses all further output.
 pub(crate) const COMPRESS: u8 = 86;
-/// Data for programs, beside the text.
+/// GMCP: structured out-of-band data.
 pub(crate) const GMCP: u8 = 201;
 
 /// Options that we support, and options that we accept from the client.
@@ -52,21 +52,21 @@ const DATA_MAX: usize = 8_192;
 /// Limit on terminal types requested. A client ends its list by repeating the last one.
 const TYPES_MAX: usize = 8;
 
-/// The bit of MTTS that says that the client reads aloud.
+/// The MTTS bit for a screen reader.
 const READS_ALOUD: u32 = 64;
 
 /// An event decoded from the client's bytes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Heard {
-    /// A line, without its end.
+    /// A line, without its terminator.
     Line(String),
     /// The columns of the window.
     Width(u16),
-    /// The client reads aloud.
+    /// The client uses a screen reader.
     Reader,
-    /// It has said everything about itself.
+    /// Terminal type negotiation is complete.
     Known,
-    /// From now on one of our options is on, or off.
+    /// One of our options was enabled or disabled.
     Option(u8, bool),
     /// A package of GMCP, and its data.
     Data(String, String),
@@ -100,7 +100,7 @@ pub(crate) struct Telnet {
 }
 
 impl Telnet {
-    /// Says what we can do, and asks what the client can.
+    /// Starts option negotiation: offers our options and requests the client's.
     pub(crate) fn greet(&mut self) {
         for option in [TERMINAL_TYPE, WINDOW] {
             self.theirs.insert(option, true);
@@ -111,7 +111,7 @@ impl Telnet {
         }
     }
 
-    /// Begins or ends something of ours.
+    /// Enables or disables one of our options.
     pub(crate) fn offer(&mut self, option: u8, on: bool) {
         if self.ours.get(&option).copied().unwrap_or(false) != on {
             self.ours.insert(option, on);
@@ -120,7 +120,7 @@ impl Telnet {
         }
     }
 
-    /// Takes what has come.
+    /// Decodes received bytes.
     pub(crate) fn take(&mut self, bytes: &[u8]) -> Vec<Heard> {
         let mut heard = Vec::new();
         for &byte in bytes {
@@ -213,7 +213,7 @@ impl Telnet {
         }
     }
 
-    /// Answers an offer or a wish, but never an answer: so two programs can't go on for ever.
+    /// Replies to an offer or a request but never to a reply, which prevents negotiation loops.
     fn negotiate(&mut self, verb: u8, option: u8, heard: &mut Vec<Heard>) {
         let wants = matches!(verb, DO | WILL);
         let is_ours = matches!(verb, DO | DONT);
@@ -296,13 +296,13 @@ impl Telnet {
         }
     }
 
-    /// The mark behind a prompt: clients that wait for one show the line then.
+    /// The end-of-prompt marker, on which some clients display the line.
     pub(crate) fn prompt_end(&self) -> [u8; 2] {
         [IAC, if self.has_records { END_OF_RECORD } else { GA }]
     }
 }
 
-/// Data for one of our options, as it is sent.
+/// Encodes a subnegotiation for one of our options.
 pub(crate) fn data(option: u8, bytes: &[u8]) -> Vec<u8> {
     let mut data = vec![IAC, SB, option];
     data.extend(escape(bytes));

@@ -21,20 +21,20 @@ use crate::relay::{Input, RelayHandle};
 use crate::server::stopped;
 use crate::telnet::{self, COMPRESS, ECHO, GMCP, Heard, STATUS, Telnet};
 
-/// Connections at once.
+/// The limit on concurrent connections.
 const CONNECTIONS_MAX: u32 = 10_000;
 
 /// Time to wait for option negotiation before the greeting.
 const NEGOTIATION_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// A client that takes nothing for so long is gone.
+/// The write timeout, after which a client is disconnected.
 const STUCK: Duration = Duration::from_secs(20);
 
-/// Something is sent at least so often, and a client that doesn't confirm it for so long is gone.
+/// The keepalive interval, and the time within which a client must acknowledge data.
 const HEARTBEAT: Duration = Duration::from_secs(20);
 const VANISHED: Duration = Duration::from_secs(30);
 
-/// Turns that are shown with one write when they wait already.
+/// The limit on queued output batches that are combined into one write.
 const TURNS_MAX: usize = 64;
 
 /// Server details for MSSP.
@@ -92,11 +92,11 @@ struct Compressor {
     is_full: bool,
 }
 
-/// Behind what the cursor stands.
+/// The output that precedes the cursor.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Cursor {
     Prompt,
-    /// Something from before this turn.
+    /// Output from an earlier turn.
     Before,
     /// A text of this turn.
     Text,
@@ -111,17 +111,17 @@ struct Terminal {
     telnet: Telnet,
     look: Look,
     is_reader: bool,
-    /// Packages are wanted.
+    /// The client has enabled GMCP.
     has_data: bool,
     /// The latest state, for a client that enables GMCP later.
     scene: Option<Scene>,
     vitals: Option<Vitals>,
-    /// The client shows nothing of what is typed, as it was asked.
+    /// The client has turned off its echo, as requested.
     hides: bool,
     is_playing: bool,
     prompt: String,
     cursor: Cursor,
-    /// Everything is compressed from here on.
+    /// Set once compression is enabled.
     compressor: Option<Compressor>,
     out: Vec<u8>,
 }
@@ -228,7 +228,7 @@ impl Terminal {
             .collect()
     }
 
-    /// Does what a client has said; a line is for the game.
+    /// Handles a client event. Returns the line for the game, if it is one.
     fn mind(&mut self, heard: Heard) -> Option<String> {
         match heard {
             Heard::Line(line) => return Some(line),
@@ -284,7 +284,7 @@ impl Terminal {
         self.look.colours = !on;
     }
 
-    /// Shows what belongs together. True if nothing comes after it.
+    /// Renders one turn's output. Returns true if it ends the connection.
     fn show_all(&mut self, turn: Vec<Shown>) -> bool {
         if self.cursor == Cursor::Text {
             self.cursor = Cursor::Before;
@@ -374,7 +374,7 @@ impl Terminal {
         self.send(&end);
     }
 
-    /// Puts bytes behind those that are to be sent.
+    /// Appends bytes to the send buffer.
     fn send(&mut self, bytes: &[u8]) {
         self.send_replies();
         self.pack(bytes);

@@ -28,7 +28,7 @@ use crate::tokens::Tokens;
 
 const PAGE: &str = include_str!("../web/index.html");
 
-/// Browsers are asked so often whether they are there, and have so long to answer.
+/// The ping interval, and the timeout for the pong.
 const PING: Duration = Duration::from_secs(15);
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 
@@ -43,7 +43,7 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 const CONNECTIONS_MAX: usize = 10_000;
 
-/// The listener as `axum` wants it.
+/// Adapts the listener to `axum`.
 struct Incoming(Arrivals);
 
 impl axum::serve::Listener for Incoming {
@@ -226,7 +226,7 @@ async fn send(socket: &mut WebSocket, message: Message) -> Result<(), axum::Erro
     in_time(socket.send(message)).await
 }
 
-/// A browser that takes nothing is gone.
+/// Applies the write timeout to a send.
 async fn in_time(sends: impl Future<Output = Result<(), axum::Error>>) -> Result<(), axum::Error> {
     let sent = timeout(IO_TIMEOUT, sends).await;
     sent.unwrap_or_else(|_| Err(axum::Error::new(io::Error::from(io::ErrorKind::TimedOut))))

@@ -1,4 +1,4 @@
-//! `kontiki kmeans`: clusters of points, with mappers and reducers as processes.
+//! `kontiki kmeans`: k-means clustering, with mappers and reducers as processes.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,

@@ -21,7 +21,8 @@ pub struct Centroids {
     halves: Vec<f32>,
     all: Vec<u32>,
     norm: f64,
-    /// Computed on first use, which a step without bounds never is; `None` if they are not wanted.
+    /// Computed lazily, so a step without bounds never pays for them; `None` if they are not
+    /// wanted.
     distances: Option<OnceLock<Distances>>,
     #[cfg(target_arch = "x86_64")]
     quantized: OnceLock<Quantized>,
@@ -68,7 +69,7 @@ impl Centroids {
         }
     }
 
-    /// The same, with the distances between them, which [`crate::State`] needs to be quick.
+    /// Enables the pairwise distances, which [`crate::State`] needs to be fast.
     #[must_use]
     pub fn with_distances(mut self) -> Self {
         self.distances = (self.count() <= DISTANCES_MAX).then(OnceLock::new);
@@ -102,14 +103,14 @@ impl Centroids {
         self.quantized.get_or_init(new)
     }
 
-    /// How many.
+    /// The number of centroids.
     #[inline]
     #[must_use]
     pub const fn count(&self) -> usize {
         self.halves.len()
     }
 
-    /// How many coordinates each has.
+    /// The number of coordinates of a centroid.
     #[inline]
     #[must_use]
     pub const fn dimension(&self) -> usize {
@@ -122,7 +123,7 @@ impl Centroids {
         &self.all
     }
 
-    /// One of them.
+    /// The coordinates of one centroid.
     #[inline]
     #[must_use]
     pub fn row(&self, at: usize) -> &[f32] {
@@ -139,7 +140,7 @@ impl Centroids {
         &self.halves
     }
 
-    /// Bounds from below on the distances from one to all, if they are kept.
+    /// Lower bounds on the distances from one centroid to all others, if they are kept.
     pub(crate) fn distances(&self, from: usize) -> Option<&[f32]> {
         self.mutual()?.pairs.chunks_exact(self.count()).nth(from)
     }

@@ -246,7 +246,7 @@ impl Exact {
     const HALF_BITS: i32 = Self::STEPS_BITS / 2;
     /// The halves of this many numbers are summed in 64 bits.
     const BATCH: usize = 1 << 12;
-    /// Within this range of exponents, scaling a number loses nothing that counts.
+    /// Within this range of exponents, scaling a number loses no significant bits.
     const EXPONENT_MAX: i32 = 900;
 
     /// Zero, for numbers up to `largest`.

@@ -15,7 +15,7 @@ pub enum Isa {
 }
 
 impl Isa {
-    /// The widest that this CPU has.
+    /// The widest instruction set that this CPU supports.
     #[must_use]
     pub fn detect() -> Self {
         [Self::Avx512, Self::Avx2]

@@ -33,7 +33,7 @@ pub(crate) const fn short(index: usize) -> u32 {
     index as u32
 }
 
-/// The positions of the ones in a mask, from the lowest.
+/// The positions of the set bits in a mask, from the lowest.
 #[inline(always)]
 pub(crate) fn ones(mask: impl Into<u64>) -> impl Iterator<Item = usize> {
     let mut mask = mask.into();
@@ -51,12 +51,12 @@ pub(crate) fn power_of_two(exponent: i32) -> f64 {
     f64::from_bits(biased << 52)
 }
 
-/// The `f32` above, with room for the rounding of a few operations.
+/// Rounds up to `f32`, with a margin for the rounding of a few operations.
 pub(crate) fn above(value: f64) -> f32 {
     narrow(value * (1.0 + 1e-6))
 }
 
-/// The `f32` below, likewise; never negative.
+/// Rounds down to `f32` with the same margin; never negative.
 pub(crate) fn below(value: f64) -> f32 {
     narrow((value * (1.0 - 1e-6)).max(0.0))
 }

@@ -17,11 +17,11 @@ pub(crate) struct Line(pub(crate) [f32; 16]);
 
 const LINE: usize = 16;
 
-/// Points, row after row.
+/// Points in row-major order.
 ///
-/// Invariants: the buffer reaches at least one line beyond the last row, so that a kernel may
-/// load a whole register from any place in a row; every value is finite; there are fewer than
-/// 2^32 - 1 rows.
+/// Invariants: the buffer reaches at least one line beyond the last row, so that a kernel may load
+/// a whole register from any place in a row; every value is finite; there are fewer than 2^32 - 1
+/// rows.
 #[derive(Clone)]
 pub struct Points {
     lines: Vec<Line>,
@@ -42,7 +42,7 @@ impl fmt::Debug for Points {
 }
 
 impl Points {
-    /// No points yet, with room for `rows`.
+    /// Creates an empty set with capacity for `rows`.
     ///
     /// # Panics
     ///
@@ -126,14 +126,14 @@ impl Points {
         true
     }
 
-    /// How many.
+    /// The number of rows.
     #[inline]
     #[must_use]
     pub const fn rows(&self) -> usize {
         self.rows
     }
 
-    /// How many coordinates each has.
+    /// The number of coordinates of a row.
     #[inline]
     #[must_use]
     pub const fn dimension(&self) -> usize {
@@ -164,14 +164,14 @@ impl Points {
         &self.padded()[row.wrapping_mul(self.dimension)..][..self.dimension]
     }
 
-    /// All rows, one after the other.
+    /// All values, in row-major order.
     #[inline]
     #[must_use]
     pub fn values(&self) -> &[f32] {
         &flat::values(&self.lines)[..self.rows * self.dimension]
     }
 
-    /// All rows, and the room behind them that may be loaded.
+    /// All values, followed by the padding that kernels may load.
     #[inline]
     pub(crate) fn padded(&self) -> &[f32] {
         flat::values(&self.lines)
@@ -271,7 +271,7 @@ pub(crate) fn shift_rows<const N: usize>(
     Some((f32::from_bits(bits), norm))
 }
 
-/// The squared length of a row: eight sums, so that an addition need not wait for the last.
+/// The squared length of a row. Eight partial sums break the dependency chain of the additions.
 #[inline(always)]
 fn square_of(row: &[f32]) -> f64 {
     let (eights, rest) = row.as_chunks::<8>();

@@ -50,7 +50,7 @@ pub(super) struct Cast {
     pub(super) spares: u64,
     /// The missing safeguard, unless `adjust` removes one.
     pub(super) bug: Option<PlantedBug>,
-    /// Changes the machine with a number. The flag tells whether the safeguard is in place.
+    /// Adjusts the machine with the given number. The flag is set if the safeguard is in place.
     pub(super) adjust: fn(u64, &mut Machine, bool),
 }
 
@@ -248,7 +248,7 @@ impl Stage {
         self.put_while(number, value, |_| Ok(()))
     }
 
-    /// The same, with a part of the script while the write is in flight.
+    /// As `put`, but runs a part of the script while the write is in flight.
     pub(super) fn put_while(
         &mut self,
         number: u64,

@@ -16,7 +16,7 @@ pub(super) struct Browser {
     host: String,
     stream: BufReader<TcpStream>,
     cookies: BTreeMap<String, String>,
-    /// How long each page took.
+    /// The latency of each page.
     pub(super) took: Vec<Duration>,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// What stands between two texts.
+    /// The text between two delimiters.
     pub(super) fn between(&self, begin: &str, end: &str) -> Option<String> {
         let (_, rest) = self.text.split_once(begin)?;
         Some(rest.split_once(end)?.0.replace("&amp;", "&"))
@@ -58,7 +58,7 @@ impl Browser {
         Ok(page)
     }
 
-    /// Sends a form, and goes where the answer leads.
+    /// Posts a form and follows the redirect.
     pub(super) async fn post(&mut self, path: &str, fields: &str) -> Result<Page> {
         let page = self.send("POST", path, fields).await?;
         if page.to.is_empty() {

@@ -73,7 +73,7 @@ const WORDS: u64 = 20_000;
 /// More stock than any run buys.
 const ENOUGH: i64 = 1_000_000_000;
 
-/// A word that no dictionary has, always the same for a number.
+/// A made-up word, determined by `number`.
 pub(super) fn word(number: u64) -> String {
     let count = SYLLABLES.len() as u64;
     let mut word = String::new();
@@ -87,7 +87,7 @@ pub(super) fn word(number: u64) -> String {
     word
 }
 
-/// An item that is the same for a number, but for its seller.
+/// An item determined by `number`, without its seller.
 pub(super) fn item(number: u64) -> pb::SellItemRequest {
     let mut dice = Dice(number);
     let (look, stuff, thing) = (dice.pick(LOOKS), dice.pick(STUFFS), dice.pick(THINGS));
@@ -143,7 +143,7 @@ impl Stall {
         Ok(stall)
     }
 
-    /// Puts something on sale; returns its number.
+    /// Lists an item and returns its id.
     pub(super) async fn sell(&mut self, mut goods: pb::SellItemRequest) -> Result<u64> {
         goods.seller_address.clone_from(&self.address);
         goods.uuid.clone_from(&self.uuid);
@@ -153,7 +153,7 @@ impl Stall {
     }
 }
 
-/// Items that are put on sale at the same time.
+/// Concurrent listing requests.
 const TOGETHER: u64 = 500;
 
 pub(super) async fn fill(place: &PlaceArgs, count: u64) -> Result<Report> {

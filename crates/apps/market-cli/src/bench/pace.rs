@@ -10,11 +10,11 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep_until;
 
-/// Duration of the run, and how often.
+/// The duration and request rate of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     length: Duration,
-    /// A second; nothing for as often as it can.
+    /// Requests per second; `None` runs closed-loop.
     pub(super) rate: Option<f64>,
 }
 
@@ -29,18 +29,18 @@ impl Pace {
 
 /// A closed-loop client.
 pub(super) trait Worker: Send + 'static {
-    /// Does the thing with this number; whether it was done.
+    /// Sends the request with this number, and returns whether it succeeded.
     fn act(&mut self, number: u64) -> impl Future<Output = bool> + Send;
 }
 
-/// How long things took.
+/// Latency samples and the number of failures.
 #[derive(Debug, Default)]
 pub(super) struct Times {
     pub(super) took: Vec<Duration>,
     pub(super) failed: u64,
 }
 
-/// What was done, and the times that half, 99 % and 99.9 % of it did not exceed.
+/// Throughput, and p50, p99 and p99.9 latency.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Report {
     pub(super) count: usize,
@@ -74,7 +74,7 @@ impl Times {
     }
 }
 
-/// Has all of them work together at a pace.
+/// Runs the workers concurrently at the given pace.
 pub(super) async fn run(workers: Vec<impl Worker>, pace: &Pace) -> Result<Report> {
     let Pace { length, rate } = *pace;
     let next = Arc::new(AtomicU64::new(0));
@@ -106,7 +106,7 @@ pub(super) async fn run(workers: Vec<impl Worker>, pace: &Pace) -> Result<Report
     times.report(begin.elapsed())
 }
 
-/// Random numbers that are the same in each run (`SplitMix64`).
+/// A deterministic pseudorandom number generator (`SplitMix64`).
 #[derive(Clone, Debug)]
 pub(super) struct Dice(pub(super) u64);
 
@@ -120,7 +120,7 @@ impl Dice {
         (mixed ^ (mixed >> 31)) % end
     }
 
-    /// One of them.
+    /// A random element.
     pub(super) fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         let at = self.below(all.len() as u64);
         all[usize::try_from(at).expect("it is below a length")]

@@ -12,7 +12,7 @@ const OPEN: usize = 64;
 
 struct Seeker {
     browser: Browser,
-    /// The next page of what was found last.
+    /// The next page of the last search.
     more: Option<String>,
 }
 

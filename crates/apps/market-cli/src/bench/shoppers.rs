@@ -1,6 +1,6 @@
 //! Simulated shoppers, modelled on Online Boutique's load generator.
 //!
-//! What they do, how often, and how long they wait in between is from `src/loadgenerator/locustfile.py` of
+//! The tasks, their weights and the think time are from `src/loadgenerator/locustfile.py` of
 //! `github.com/GoogleCloudPlatform/microservices-demo` (Google LLC, Apache License 2.0).
 
 use std::ops::RangeInclusive;
@@ -26,7 +26,7 @@ enum Task {
     Checkout,
 }
 
-/// Each task as often as the original's weights say.
+/// The tasks with the original's weights.
 const TASKS: [(Task, u64); 6] = [
     (Task::Index, 1),
     (Task::SetCurrency, 2),
@@ -39,7 +39,7 @@ const TASKS: [(Task, u64); 6] = [
 const PRODUCTS: u64 = 9;
 /// Milliseconds between two tasks.
 const PAUSE: RangeInclusive<u64> = 1_000..=10_000;
-/// People who join at the same time.
+/// Concurrent sign-ups.
 const TOGETHER: usize = 16;
 
 struct Shopper {

@@ -13,10 +13,10 @@ use super::goods::{Stall, item};
 use super::pace::{Report, Times};
 use crate::place::PlaceArgs;
 
-/// Listeners on one connection: a server takes 1,024 calls on each.
+/// Streams per connection; a server accepts 1,024 concurrent calls on each.
 const TOGETHER: u64 = 500;
 
-/// Wishes for an item, and listens.
+/// Adds an item to a wish list and opens a notification stream.
 async fn listen(
     mut client: MarketClient<Channel>,
     item_id: u64,

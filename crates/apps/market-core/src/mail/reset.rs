@@ -71,7 +71,7 @@ pub fn request(draft: &mut Draft<'_>, party: &Party, token: &str, page: &str) ->
     Ok(())
 }
 
-/// Spends a token. All links of the account end.
+/// Redeems a token, and revokes all links of the account.
 ///
 /// # Errors
 ///
@@ -84,7 +84,7 @@ pub fn redeem(draft: &mut Draft<'_>, party: &Party, token: &str) -> Result<(), H
     revoke(draft, party)
 }
 
-/// Ends an account's links and tells its owner that the password has changed.
+/// Revokes an account's links and notifies its owner that the password has changed.
 ///
 /// # Errors
 ///

@@ -4,13 +4,13 @@
 /// The number of removed names above which the text is rebuilt, once they outnumber the others.
 const GONE_MIN: usize = 100;
 
-/// A text as it is compared: case and blanks make no difference.
+/// Normalizes case and whitespace for comparison.
 pub(super) fn folded(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     words.join(" ").to_lowercase()
 }
 
-/// All names. Each ends with a line end, which no name has in it.
+/// All names, each terminated by a newline, which no name contains.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     text: String,
@@ -20,7 +20,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Takes a name, and says where it stands.
+    /// Adds a name and returns its position.
     pub(super) fn insert(&mut self, item: u64, name: &str) -> usize {
         self.begins.push((self.text.len(), Some(item)));
         self.text.push_str(&folded(name));
@@ -28,13 +28,13 @@ impl Names {
         self.begins.len() - 1
     }
 
-    /// Lets go of the name that stands there.
+    /// Removes the name at a position.
     pub(super) fn remove(&mut self, at: usize) {
         self.begins[at].1 = None;
         self.gone += 1;
     }
 
-    /// Makes the text shorter if most of it is gone. Returns where names stand since.
+    /// Compacts the text if most names were removed. Returns the new positions.
     pub(super) fn tidy(&mut self) -> Vec<(u64, usize)> {
         if self.gone < GONE_MIN || self.gone * 2 < self.begins.len() {
             return Vec::new();
@@ -50,7 +50,7 @@ impl Names {
         moved
     }
 
-    /// Items whose names have a folded text in them, by their numbers.
+    /// The ids of the items whose name contains a folded text.
     pub(super) fn find(&self, part: &str) -> Vec<u64> {
         let mut found = Vec::new();
         let mut name = 0;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::words::is_like;
 
-/// Which letters a word has.
+/// A bit set of a word's letters.
 #[derive(Clone, Copy, Debug)]
 struct Letters(u64);
 
@@ -16,7 +16,7 @@ impl Letters {
         Self(word.fold(0, |all, letter| all | (1 << (u32::from(letter) % 64))))
     }
 
-    /// Whether two words can be much like each other: an error changes one letter for another.
+    /// Whether two words can be within `errors_max` edits. One edit changes at most two bits.
     const fn may_be(self, other: Self, errors_max: usize) -> bool {
         (self.0 ^ other.0).count_ones() as usize <= 2 * errors_max
     }
@@ -29,14 +29,14 @@ struct Words {
     texts: Vec<Arc<str>>,
 }
 
-/// Each word once.
+/// The set of all words.
 #[derive(Debug, Default)]
 pub(super) struct Spelling {
     by_length: Vec<Words>,
 }
 
 impl Spelling {
-    /// Takes a word that isn't there, and says where among those of its length it stands.
+    /// Adds a new word, and returns its position among the words of its length.
     pub(super) fn insert(&mut self, word: &Arc<str>) -> usize {
         let length = word.chars().count();
         if length >= self.by_length.len() {
@@ -48,7 +48,7 @@ impl Spelling {
         words.texts.len() - 1
     }
 
-    /// Lets go of the word that stands there. Returns the one that stands there now.
+    /// Removes the word at a position. Returns the word that was swapped into its place.
     pub(super) fn remove(&mut self, word: &str, at: usize) -> Option<&Arc<str>> {
         let words = &mut self.by_length[word.chars().count()];
         words.letters.swap_remove(at);
@@ -56,7 +56,7 @@ impl Spelling {
         words.texts.get(at)
     }
 
-    /// Words that can be typed for this one with so few errors.
+    /// The words within `errors_max` edits of `wanted`.
     pub(super) fn alike(&self, wanted: &[char], errors_max: usize) -> impl Iterator<Item = &str> {
         let letters = Letters::of(wanted.iter().copied());
         let shortest = wanted.len().saturating_sub(errors_max);

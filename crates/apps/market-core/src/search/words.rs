@@ -3,10 +3,10 @@
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
 
-/// Letters of a word that are compared.
+/// Words are truncated to this many characters.
 const WORD_CHARS_MAX: usize = 32;
 
-/// The words of a text, without case and accents. Signs of scripts that have no blanks are words.
+/// Tokenizes a text, removing case and accents. Each kana or Han character is a word.
 pub(super) fn words(text: &str) -> Vec<String> {
     if text.is_ascii() {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric());
@@ -40,8 +40,8 @@ pub(super) fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// Whether a word can be typed for another with so few errors: a letter too many, too few, another one, or two
-/// that changed places (the optimal string alignment distance).
+/// Whether two words are within `errors_max` insertions, deletions, substitutions or transpositions
+/// (the optimal string alignment distance).
 pub(super) fn is_like(wanted: &[char], word: &str, errors_max: usize) -> bool {
     let mut before = [0_usize; WORD_CHARS_MAX + 1];
     let mut last = before;

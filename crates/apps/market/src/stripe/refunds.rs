@@ -18,7 +18,7 @@ use tracing::warn;
 use super::{ApiError, Stripe};
 use crate::web::Site;
 
-/// How often tasks are listed that another server left behind.
+/// The interval of polling for tasks that another server left unfinished.
 const POLL: Duration = Duration::from_secs(20);
 
 /// Pages of 100 refunds that are read for one payment.
@@ -120,7 +120,7 @@ async fn process_one(
 }
 
 impl Stripe {
-    /// Creates a refund unless it exists. Returns the reason if it has failed for good.
+    /// Creates a refund unless it exists. Returns the reason if it has failed permanently.
     async fn refund(
         &self,
         id: &str,

@@ -18,10 +18,10 @@ use super::page_error::{PageError, sentence};
 use super::visitor::{Member, keep, party_of, refresh_token, source};
 use super::{Page, Peer, Site, email, see};
 
-/// The shortest password. The longer, the better: nothing else is asked of it.
+/// The minimum password length, which is the only strength requirement.
 pub(super) const PASSWORD_CHARS_MIN: usize = 8;
 
-/// Makes sure that a new password is long enough.
+/// Checks that a new password is long enough.
 pub(crate) fn check_password(password: &str) -> Result<(), Refusal> {
     if password.chars().count() < PASSWORD_CHARS_MIN {
         let why = format!("a password has at least {PASSWORD_CHARS_MIN} characters");
@@ -30,14 +30,14 @@ pub(crate) fn check_password(password: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Two ways in.
+/// Selects the sign-up or the sign-in form.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Way {
     Join,
     SignIn,
 }
 
-/// A page of this shop to go on with; never one of another site.
+/// The page to redirect to afterwards; never one on another site.
 fn next(fields: &Fields) -> &str {
     let to = fields.text("to");
     let is_ours = to.starts_with('/') && !to[1..].starts_with(['/', '\\']);
@@ -281,7 +281,7 @@ impl Site {
     }
 }
 
-/// Changes the password: every browser has to sign in again, but this one.
+/// Changes the password, and signs out every other session.
 pub(super) async fn change(
     State(site): State<Arc<Site>>,
     member: Member,

@@ -21,7 +21,7 @@ use super::visitor::{Member, Visitor, sign_in_first};
 use super::{Page, Site, legal, see};
 use crate::counter::now;
 
-/// How long a cart keeps goods, and an unpaid order.
+/// The reservation time of a cart, and that of an unpaid order.
 const HOLD: Duration = Duration::from_mins(15);
 const PAYMENT_TIMEOUT: Duration = Duration::from_mins(30);
 
@@ -31,12 +31,12 @@ struct Row {
     item: Option<Arc<Item>>,
     /// Cleared if the item was withdrawn, or the shop no longer admits its seller.
     is_sold: bool,
-    /// How many this buyer can have.
+    /// The units available to this buyer.
     left: i64,
 }
 
 impl Row {
-    /// The price of one; of what is gone nothing is to be paid.
+    /// The unit price; 0 if the item is no longer sold.
     fn price(&self) -> i64 {
         let item = self.item.as_ref();
         item.filter(|_| self.is_sold)
@@ -83,7 +83,7 @@ pub(super) async fn change(
     }
 }
 
-/// The buyer agrees with new prices.
+/// Accepts the current prices.
 pub(super) async fn accept(State(site): State<Arc<Site>>, member: Member) -> Page {
     let party = member.party.clone();
     let rule = move |draft: &mut Draft<'_>| agree(draft, &party);
@@ -96,7 +96,7 @@ pub(super) async fn review(State(site): State<Arc<Site>>, member: Member, fields
     site.cart_page(&member, None, &fields).await
 }
 
-/// Orders what is in the cart.
+/// Orders the cart.
 pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
     let provider = site.payments.named(fields.text("pay"));
     if provider.is_none() && (fields.has("pay") || site.services.requires_provider) {
@@ -169,7 +169,7 @@ impl Site {
         Ok(rows)
     }
 
-    /// The cart, maybe with why it wasn't ordered, and what was typed before.
+    /// Renders the cart, with the refusal and the typed values of a failed checkout.
     async fn cart_page(&self, member: &Member, trouble: Option<&Refusal>, typed: &Fields) -> Page {
         let records = &self.shop.records;
         let cart = records.get::<Cart>(&member.party).await?;

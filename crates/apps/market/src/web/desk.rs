@@ -76,7 +76,7 @@ pub(super) async fn open(State(site): State<Arc<Site>>, Seller(member): Seller) 
     Ok(see("/desk/new"))
 }
 
-/// Says what buyers are told.
+/// Saves the seller's terms.
 pub(super) async fn tell(
     State(site): State<Arc<Site>>,
     Seller(member): Seller,
@@ -184,7 +184,7 @@ impl Site {
     }
 }
 
-/// What the seller is owed for a part, and how and where it goes.
+/// The amount due for a seller's part, its payment method and its delivery address.
 fn payment_and_address(order: &Order, seller: &Party) -> Markup {
     html! {
         p { strong { (order.refundable(seller).to_string()) } " "
@@ -284,7 +284,7 @@ fn words(terms: &Terms, typed: Option<&str>) -> Markup {
 }
 
 impl Member {
-    /// Whose goods it may change: its own, and for administrators all.
+    /// Whether it may edit a seller's items: its own, or all for an administrator.
     pub(super) fn may_change(&self, seller: &Party) -> bool {
         self.party == *seller || self.person.has_role(ADMIN)
     }

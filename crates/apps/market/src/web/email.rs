@@ -103,7 +103,8 @@ pub(super) async fn forgot(State(site): State<Arc<Site>>, fields: Fields) -> Pag
     Ok(see("/forgot?sent=yes"))
 }
 
-/// The page behind a link. Showing it spends nothing, because mail scanners open links.
+/// The page of a reset link. Showing it does not redeem the token, because mail scanners open
+/// links.
 pub(super) async fn reset_form(State(site): State<Arc<Site>>, Asked(asked): Asked) -> Page {
     site.reset_page(&asked, None).await
 }
@@ -170,7 +171,7 @@ impl Site {
         self.shop.counter.run(rule).await
     }
 
-    /// Ends the account's reset links, and tells its owner.
+    /// Revokes the account's reset links, and notifies its owner.
     pub(crate) async fn password_changed(&self, party: Party) -> Result<(), Refusal> {
         if !self.has_mail() {
             return Ok(());

@@ -15,7 +15,7 @@ use super::page_error::PageError;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fields(BTreeMap<String, String>);
 
-/// The fields behind the question mark of an address.
+/// The fields of a query string.
 #[derive(Debug, Default)]
 pub(super) struct Asked(pub(super) Fields);
 
@@ -24,12 +24,12 @@ impl Fields {
         Self(form_urlencoded::parse(text).into_owned().collect())
     }
 
-    /// What a field says, without blanks around it; nothing if it isn't there.
+    /// A field's trimmed text; empty if it is absent.
     pub(super) fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", |text| text.trim())
     }
 
-    /// As it was typed.
+    /// A field's untrimmed text.
     pub(super) fn raw(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
@@ -69,20 +69,20 @@ impl Fields {
         Ok(money.transpose()?.map(|money| money.minor))
     }
 
-    /// A whole number.
+    /// Parses an integer.
     pub(super) fn number(&self, name: &str, label: &str) -> Result<i64, Refusal> {
         let text = self.text(name);
         let read = text.parse().ok();
         read.ok_or_else(|| Refusal::invalid(format!("{label}: {text:?} is not a whole number")))
     }
 
-    /// A number of something that is numbered.
+    /// Parses an id.
     pub(super) fn id(&self, name: &str) -> Result<u64, Refusal> {
         let read = self.text(name).parse().ok();
         read.ok_or_else(|| Refusal::Unknown("such item".into()))
     }
 
-    /// An amount of money, as people write it.
+    /// Parses an amount of money.
     pub(super) fn money(&self, name: &str, currency: Currency) -> Result<Money, Refusal> {
         Money::parse(self.text(name), currency)
     }
@@ -120,7 +120,7 @@ pub(super) fn shown(name: &str, value: &str) -> Markup {
     html! { input type="hidden" name=(format_args!("shown-{name}")) value=(value); }
 }
 
-/// A text as it stands in an address.
+/// Percent-encodes a text for a URL.
 pub(super) fn in_address(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }

@@ -39,7 +39,7 @@ pub(super) async fn with_settings(
         .await
 }
 
-/// What the frame tells about who asks.
+/// The visitor's details that the page layout shows.
 #[derive(Debug, Default)]
 pub(super) struct Frame {
     name: Option<String>,
@@ -49,7 +49,7 @@ pub(super) struct Frame {
     news: u64,
     /// The number of the last notice.
     last: u64,
-    /// What stands in the field for searches.
+    /// The text in the search field.
     pub(super) searched: String,
 }
 
@@ -83,7 +83,7 @@ impl Site {
 }
 
 impl Frame {
-    /// A whole page.
+    /// Renders a complete page.
     pub(super) fn page(&self, title: &str, main: &Markup) -> Response {
         let settings = SETTINGS.try_with(Arc::clone).unwrap_or_default();
         let page = html! {
@@ -124,7 +124,7 @@ impl Frame {
         (headers, page.into_string()).into_response()
     }
 
-    /// A page that also says why something wasn't done.
+    /// Renders a page with the reason for a refusal.
     pub(super) fn page_with(
         &self,
         title: &str,
@@ -183,7 +183,7 @@ fn sail() -> Markup {
     }
 }
 
-/// What buyers think of an item.
+/// Renders an item's rating.
 pub(super) fn stars(rating: Rating) -> Markup {
     let average = rating.average();
     let buyers = if rating.count == 1 { "buyer" } else { "buyers" };
@@ -221,14 +221,14 @@ pub(super) fn more(link: &str, cursor: Option<impl ToString>, label: &str) -> Ma
     }
 }
 
-/// A date, which a script turns into the reader's own time.
+/// Renders a date, which a script converts to the browser's time zone.
 pub(super) fn date(at: Moment) -> Markup {
     let text = at.to_string();
     let short = format!("{} {} UTC", &text[..10], &text[11..16]);
     html! { time datetime=(text) { (short) } }
 }
 
-/// How long until a moment, in minutes that have begun; nothing when it is over.
+/// The minutes until a moment, rounded up; `None` if it has passed.
 pub(super) fn minutes_until(until: Moment, now: Moment) -> Option<String> {
     let left = until.as_millis().checked_sub(now.as_millis());
     let left = Duration::from_millis(left.filter(|left| *left > 0)?);

@@ -24,10 +24,10 @@ use crate::catalogue::{Offer, Product};
 const PAGE: usize = 24;
 /// Items on one page of a seller.
 const SELLER_MAX: usize = 500;
-/// So few that it is worth saying.
+/// The threshold of the low-stock label.
 const FEW: i64 = 5;
 
-/// The orders that a visitor can choose, by the words in the address.
+/// The sort orders, with their query parameter values and labels.
 const ORDERS: [(&str, Order, &str); 3] = [
     ("", Order::Best, "Best match"),
     ("new", Order::Newest, "Newest"),
@@ -100,7 +100,7 @@ pub(super) async fn catalogue(
     Ok(frame.page_with(title, trouble.as_ref(), &main))
 }
 
-/// The address of the catalogue as it was asked for, with some words changed.
+/// The catalogue's current URL, with some query parameters replaced.
 fn address(asked: &Fields, changes: &[(&str, &str)]) -> String {
     let mut address = String::from("/?");
     for name in ["q", "in", "from", "to", "by", "after"] {
@@ -214,7 +214,7 @@ pub(super) async fn item(
 }
 
 impl Site {
-    /// An item's page, maybe with why it wasn't put into the cart.
+    /// Renders an item's page, with the refusal if adding it to the cart failed.
     pub(super) async fn item_page(
         &self,
         visitor: &Visitor,
@@ -335,7 +335,7 @@ fn wish_button(id: u64, is_wished: bool) -> Markup {
     }
 }
 
-/// What one seller has.
+/// A seller's page of items.
 pub(super) async fn seller(
     State(site): State<Arc<Site>>,
     visitor: Visitor,

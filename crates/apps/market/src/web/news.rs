@@ -25,10 +25,10 @@ use crate::shop::Shop;
 const SHOWN_MAX: u64 = 100;
 /// Wishes on a page.
 const WISHES_MAX: usize = 200;
-/// News that waits for a slow browser.
+/// Notices buffered for a slow browser.
 const WAITING_MAX: usize = 16;
 
-/// A notice in words, and the page that it is about.
+/// A notice's text, and the page that it links to.
 struct Told {
     text: String,
     page: String,
@@ -118,14 +118,14 @@ pub(super) async fn list(
     Ok(frame.page("News", &main))
 }
 
-/// News as a script reads it.
+/// A notice as sent to the page's script.
 #[derive(Serialize)]
 struct Line {
     text: String,
     page: String,
 }
 
-/// Sends news as it comes, from a number on.
+/// Streams the notices after a sequence number.
 pub(super) async fn live(
     State(site): State<Arc<Site>>,
     member: Member,
@@ -255,7 +255,7 @@ fn row(was: Money, offer: &crate::catalogue::Offer) -> Markup {
     }
 }
 
-/// Notes a wish, or takes it back.
+/// Adds an item to the wish list, or removes it.
 pub(super) async fn change(
     State(site): State<Arc<Site>>,
     visitor: Visitor,

@@ -119,7 +119,7 @@ pub(super) async fn show(
     site.order_page(&member, &OrderId::typed(&id), None).await
 }
 
-/// Takes an order back.
+/// Cancels an order.
 pub(super) async fn take_back(
     State(site): State<Arc<Site>>,
     member: Member,
@@ -140,7 +140,7 @@ pub(super) async fn take_back(
     }
 }
 
-/// Gives stars to something that was bought.
+/// Rates a purchased item.
 pub(super) async fn give_stars(
     State(site): State<Arc<Site>>,
     member: Member,

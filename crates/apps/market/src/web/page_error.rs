@@ -8,7 +8,7 @@ use maud::html;
 
 use super::frame::Frame;
 
-/// Why there is no such page, or nothing was done.
+/// An error that is rendered as a page.
 #[derive(Clone, Debug)]
 pub(super) struct PageError {
     status: StatusCode,
@@ -30,7 +30,7 @@ impl PageError {
     }
 }
 
-/// The status of an answer that says why something isn't done.
+/// The HTTP status for a refusal.
 pub(super) const fn status(refusal: &Refusal) -> StatusCode {
     match refusal {
         Refusal::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
@@ -65,7 +65,7 @@ impl From<PeopleError> for PageError {
     }
 }
 
-/// A reason as a sentence.
+/// Formats a reason as a sentence.
 pub(super) fn sentence(reason: &str) -> String {
     let mut letters = reason.chars();
     let first = letters.next().into_iter().flat_map(char::to_uppercase);

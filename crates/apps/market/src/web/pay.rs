@@ -27,7 +27,7 @@ use crate::counter::now;
 
 /// The header that has the signature of a message.
 const SIGNATURE: &str = "kontiki-signature";
-/// How old a signed question may be, in milliseconds.
+/// The maximum age of a signed request, in milliseconds.
 const AGE_MAX: u64 = 5 * 60 * 1_000;
 
 /// Refunds in one reply to a provider; the rest follow once these are done.
@@ -46,7 +46,7 @@ pub struct Provider {
     pub secret: Box<str>,
 }
 
-/// Without the secret.
+/// Omits the secret.
 impl core::fmt::Debug for Provider {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut shown = f.debug_struct("Provider");
@@ -93,7 +93,7 @@ impl Provider {
         format!("{}?{query}&signature={signature}", self.page)
     }
 
-    /// What a link says, if it was made here.
+    /// Parses a payment link, if its signature is valid.
     fn read_link(&self, query: &str) -> Option<Fields> {
         let (text, signature) = query.rsplit_once("&signature=")?;
         let is_good = self.has_signed(text.as_bytes(), signature);
@@ -101,7 +101,7 @@ impl Provider {
     }
 }
 
-/// What a provider calls a buyer: the name, unless that doesn't tell them from others.
+/// A buyer's identifier for providers: the name, or the party id if the name is ambiguous.
 fn known_as(buyer: &Party) -> String {
     let name = buyer.name();
     let is_clear = *buyer == Party::account(name) && Party::of_id(name).is_none();
@@ -122,18 +122,18 @@ impl Payments {
     }
 }
 
-/// What a provider says happened.
+/// The body of a provider's webhook.
 #[derive(Debug, Deserialize, Serialize)]
 struct Told {
     buyer: String,
     order: OrderId,
-    /// The provider's name for the payment. The same one again is the same payment.
+    /// The provider's reference for the payment, by which duplicates are detected.
     reference: Box<str>,
     event: Event,
     amount: Money,
 }
 
-/// Sends a buyer to the page where they pay.
+/// Redirects a buyer to the provider's payment page.
 pub(super) async fn go(
     State(site): State<Arc<Site>>,
     member: Member,
@@ -160,7 +160,7 @@ pub(super) async fn go(
     Ok(see(&provider.link(&member.party, &order, &back)))
 }
 
-/// A provider tells what happened.
+/// Handles a provider's webhook.
 pub(super) async fn hear(
     State(site): State<Arc<Site>>,
     Path(name): Path<String>,
@@ -211,7 +211,7 @@ impl Site {
         self.shop.counter.run(rule).await
     }
 
-    /// Money that a provider has to give back, with the keys of the tasks.
+    /// A provider's pending refunds, with the keys of their tasks.
     pub(crate) async fn refunds(&self, provider: &str) -> Result<Vec<(Key, Refund)>, Refusal> {
         let mut pages = self.shop.records.under([REFUNDS.to_owned()]);
         let mut refunds = Vec::new();
@@ -237,16 +237,16 @@ impl Site {
     }
 }
 
-/// Money to give back, as a provider reads it.
+/// A pending refund, as sent to a provider.
 #[derive(Serialize)]
 struct Owed {
-    /// To be said when it is done.
+    /// The id with which the provider confirms it.
     refund: String,
     #[serde(flatten)]
     of: Refund,
 }
 
-/// A provider asks what it has to give back.
+/// Lists a provider's pending refunds.
 pub(super) async fn owed(
     State(site): State<Arc<Site>>,
     Path(name): Path<String>,
@@ -276,7 +276,7 @@ pub(super) async fn owed(
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 
-/// A provider has given money back; the body is the `refund` of the task.
+/// Handles a provider's confirmation of a refund; the body is the task's `refund`.
 pub(super) async fn given_back(
     State(site): State<Arc<Site>>,
     Path(name): Path<String>,

@@ -1,4 +1,4 @@
-//! Sends buyers to Stripe Checkout and takes them back.
+//! Redirects buyers to Stripe Checkout, and handles their return.
 //!
 //! Both directions ask Stripe for the session's state, so a late or lost webhook neither delays an
 //! order nor lets a buyer pay twice.

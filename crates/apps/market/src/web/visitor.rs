@@ -23,23 +23,24 @@ use super::fields::in_address;
 use super::page_error::PageError;
 use super::{Peer, Site, see};
 
-/// The kind of people that a market has.
+/// The namespace of the market's accounts.
 const KIND: &str = "market";
-/// Who may put things on sale.
+/// The role that may list items.
 pub(crate) const SELLER: &str = "seller";
-/// Who may look into the books.
+/// The administrator role, which may read the ledger.
 pub(crate) const ADMIN: &str = "admin";
 
 const ACCESS: &str = "market_access";
 const REFRESH: &str = "market_refresh";
 
-/// The header that tells how the browser came.
+/// The header in which a proxy reports the client's protocol.
 const PROTOCOL: &str = "x-forwarded-proto";
 
-/// Tabs that open together all bring the same old token: for so long they get the same new ones.
+/// The reuse interval of a refresh token: tabs that open together send the same one, and get the
+/// same new tokens.
 const TOGETHER: Duration = Duration::from_secs(30);
 
-/// The people of the market, as browsers bring them.
+/// The market's accounts and browser sessions.
 #[derive(Debug)]
 pub(crate) struct Visitors {
     pub(crate) people: People,
@@ -47,7 +48,7 @@ pub(crate) struct Visitors {
     role_change: Mutex<()>,
 }
 
-/// Who asks for a page.
+/// The sender of a request, signed in or anonymous.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Visitor {
     pub(super) person: Option<Person>,
@@ -60,7 +61,7 @@ pub(super) struct Member {
     pub(super) person: Person,
 }
 
-/// What the role of an account begins with whose name others had before; then comes which one it is.
+/// The prefix of the role that holds an account's generation, if its name was used before.
 const LIFE: &str = "life-";
 
 /// The party that an account has in the market's records.
@@ -83,7 +84,7 @@ impl Visitor {
 }
 
 impl Site {
-    /// Makes an account.
+    /// Creates an account.
     pub(crate) async fn join(
         &self,
         name: &str,
@@ -117,7 +118,7 @@ impl Visitors {
         })
     }
 
-    /// Who has these tokens, and new ones if they had to be renewed.
+    /// Authenticates the tokens. Also returns the new session if they had to be refreshed.
     async fn who(&self, tokens: &Tokens) -> Result<(Visitor, Option<Session>), PeopleError> {
         if let Some(access) = &tokens.access {
             match self.people.who(access).await {
@@ -231,7 +232,7 @@ impl Site {
     }
 }
 
-/// What a browser keeps.
+/// The tokens in a browser's cookies.
 #[derive(Debug, Default)]
 struct Tokens {
     access: Option<String>,
@@ -258,7 +259,7 @@ impl Tokens {
     }
 }
 
-/// Whether the browser came by an encrypted way: then the cookies take no other.
+/// Whether the browser used HTTPS, in which case the cookies are `Secure`.
 fn is_encrypted(headers: &HeaderMap) -> bool {
     let proto = headers.get(PROTOCOL);
     proto.is_some_and(|proto| proto.as_bytes() == b"https")
@@ -271,7 +272,7 @@ fn cookie(name: &str, value: &str, life: Duration, is_encrypted: bool) -> Header
     HeaderValue::from_str(&text).expect("tokens are letters and digits")
 }
 
-/// Has the browser keep a session, or forget it.
+/// Sets or clears the session cookies.
 pub(super) fn keep(response: &mut Response, session: Option<&Session>, request: &HeaderMap) {
     let (access, refresh, life) = session.map_or(("", "", Duration::ZERO), |session| {
         (
@@ -287,7 +288,7 @@ pub(super) fn keep(response: &mut Response, session: Option<&Session>, request: 
     }
 }
 
-/// The tokens that a request brought, to end them.
+/// The request's refresh token, for revoking it.
 pub(super) fn refresh_token(headers: &HeaderMap) -> Option<String> {
     Tokens::of(headers).refresh
 }
@@ -310,7 +311,7 @@ pub(super) fn source(headers: &HeaderMap, peer: Peer) -> String {
     forwarded.unwrap_or(ip).to_canonical().to_string()
 }
 
-/// Whether a request comes from the shop's own pages, or from no browser at all.
+/// Whether a request is same-origin, or not from a browser.
 fn is_own(headers: &HeaderMap) -> bool {
     let text = |name| {
         headers
@@ -332,7 +333,7 @@ fn is_own(headers: &HeaderMap) -> bool {
     host.is_some() && host == text("host").map(name)
 }
 
-/// Finds out who asks, for all pages.
+/// Middleware that authenticates every page request.
 pub(super) async fn admit(
     State(site): State<Arc<Site>>,
     ConnectInfo(peer): ConnectInfo<Peer>,

@@ -8,11 +8,11 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use crate::play::QUIT;
 use crate::play::wire::News;
 
-/// Paragraphs that can be read again, and lines that can be brought back.
+/// The length of the scrollback in paragraphs, and of the input history in lines.
 const PARAGRAPHS_MAX: usize = 2_000;
 const PAST_MAX: usize = 500;
 
-/// Paragraphs whose names complete what is typed.
+/// The number of recent paragraphs that are searched for names to complete.
 const NAMES_FROM: usize = 50;
 
 /// Pieces of text with their styles.
@@ -33,12 +33,12 @@ pub(super) enum Deed {
 )]
 pub(super) struct App {
     pub(super) log: VecDeque<Paragraph>,
-    /// Rows above the last one.
+    /// The scroll offset, in rows from the bottom.
     pub(super) scroll: usize,
     pub(super) prompt: String,
     pub(super) is_secret: bool,
     pub(super) is_connected: bool,
-    /// Everything is read aloud: there is only text.
+    /// Screen reader mode: only text is shown.
     pub(super) is_reader: bool,
     pub(super) scene: Option<Scene>,
     pub(super) vitals: Option<Vitals>,
@@ -46,14 +46,14 @@ pub(super) struct App {
     pub(super) line: Vec<char>,
     pub(super) cursor: usize,
     past: Vec<String>,
-    /// The line of the past that is shown, and what was typed before.
+    /// The position in the input history, and the line typed before browsing it.
     at: usize,
     draft: String,
     completing: Option<Completing>,
     is_leaving: bool,
 }
 
-/// Words that the last one can become, one after the other.
+/// The tab completion candidates that are cycled through.
 #[derive(Debug)]
 struct Completing {
     start: usize,
@@ -62,7 +62,7 @@ struct Completing {
 }
 
 impl App {
-    /// False once the game is over.
+    /// Applies a server message. Returns false once the session has ended.
     pub(super) fn hear(&mut self, news: News) -> bool {
         match news {
             News::Text(pieces) => self.add(pieces),
@@ -199,7 +199,7 @@ impl App {
         space.map_or(0, |at| at + 1)
     }
 
-    /// Ends the word before the cursor as it could go on; again: in another way.
+    /// Completes the word before the cursor. Repeating it cycles through the candidates.
     fn complete(&mut self) {
         if self.is_secret {
             return;
@@ -232,7 +232,7 @@ impl App {
         self.cursor = start + word.len();
     }
 
-    /// Ways out and commands at the beginning of a line, and then names that were seen lately.
+    /// Completion candidates: exits and commands for the first word, then recently seen names.
     fn candidates(&self, word: &str, is_first: bool) -> Vec<String> {
         let ways = self
             .scene

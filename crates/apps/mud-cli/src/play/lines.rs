@@ -61,7 +61,7 @@ pub(super) async fn play(
     }
 }
 
-/// Until the end of the input, which `_end` tells by its own.
+/// Forwards standard input. Dropping `_end` signals its end.
 fn read(typed: &mpsc::Sender<String>, _end: mpsc::Sender<()>) {
     for line in crate::input_lines() {
         if typed.blocking_send(line).is_err() {
@@ -70,7 +70,7 @@ fn read(typed: &mpsc::Sender<String>, _end: mpsc::Sender<()>) {
     }
 }
 
-/// Shows nothing of what is typed while it is a secret, if there is a terminal.
+/// Turns off the terminal's echo, if there is a terminal, while a secret is typed.
 #[derive(Default)]
 struct Terminal {
     before: Option<Termios>,

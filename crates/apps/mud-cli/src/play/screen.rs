@@ -24,7 +24,7 @@ const SIDE_WIDTH: u16 = 36;
 /// Long lines are hard to read.
 const TEXT_WIDTH_MAX: u16 = 100;
 
-/// Rows of a page of the log that are looked at for one picture, at most.
+/// The maximum scroll offset in rows, which bounds the work per frame.
 const SCROLL_MAX: usize = 20_000;
 
 pub(super) async fn play(
@@ -130,7 +130,7 @@ fn heading(app: &App) -> Line<'_> {
     Line::from(spans).style(Style::new().bg(Color::Indexed(236)).fg(Color::Indexed(252)))
 }
 
-/// The last rows that fit, or those before them.
+/// Draws the log, aligned to the bottom, at the scroll offset.
 fn draw_log(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
     let (height, width) = (usize::from(area.height), area.width.min(TEXT_WIDTH_MAX));
     app.scroll = app.scroll.min(SCROLL_MAX);

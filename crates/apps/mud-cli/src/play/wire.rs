@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-/// Between attempts to come back.
+/// The reconnection backoff.
 const PAUSE_MIN: Duration = Duration::from_millis(300);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -44,9 +44,9 @@ pub(super) enum News {
     Scene(Scene),
     /// The player's status.
     Vitals(Vitals),
-    /// The game is over for now.
+    /// The session has ended.
     End(bool),
-    /// Said here: whether there is a connection.
+    /// Generated locally: whether the connection is up.
     #[serde(skip)]
     Connected(bool),
 }
@@ -120,7 +120,7 @@ pub(super) async fn converse(
     }
 }
 
-/// One connection. True if there is no need for another one.
+/// Serves one connection. Returns true if there is no need to reconnect.
 async fn talk(
     socket: &mut Socket,
     pass: &mut Option<String>,

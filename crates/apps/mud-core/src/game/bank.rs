@@ -8,7 +8,7 @@ use crate::game::{Game, SessionId, Write};
 use crate::paint::{bad, coins, good, person};
 use crate::records::Audience;
 
-/// The number of a question.
+/// A request id.
 pub type Ticket = u64;
 
 /// An operation on an account or a counter. The answer is its new value.
@@ -16,11 +16,11 @@ pub type Ticket = u64;
 pub enum Deal {
     /// Reads a balance.
     Look(String),
-    /// More on an account.
+    /// Credits an account.
     Earn(String, u64),
-    /// Less on an account.
+    /// Debits an account.
     Pay(String, u64),
-    /// From one account to another.
+    /// Transfers coins between accounts.
     Move {
         /// The payer.
         from: String,
@@ -29,7 +29,7 @@ pub enum Deal {
         /// The number of coins.
         amount: u64,
     },
-    /// Steps of a problem are done. The answer is how many ever were.
+    /// Adds steps to a problem's counter. The answer is the new total.
     Work {
         /// The problem's name.
         problem: String,
@@ -52,14 +52,14 @@ pub enum Refused {
 /// A sign-in or sign-up request.
 #[derive(Clone, Eq, PartialEq)]
 pub enum Account {
-    /// With a name that is known.
+    /// Signs in to an existing account.
     SignIn {
         /// The folded name.
         name: String,
         /// The password as it was typed.
         password: String,
     },
-    /// With a new one.
+    /// Creates an account.
     SignUp {
         /// The folded name.
         name: String,
@@ -68,7 +68,7 @@ pub enum Account {
     },
 }
 
-/// Without the password.
+/// Omits the password.
 impl core::fmt::Debug for Account {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
@@ -129,7 +129,7 @@ impl Game {
         }
     }
 
-    /// A question with this number was answered.
+    /// Handles the result of the request `ticket`.
     pub fn on_banked(&mut self, now: Instant, ticket: Ticket, answer: Result<u64, Refused>) {
         self.now = now;
         let Some((pending, writes)) = self.pending.remove(&ticket) else {
@@ -247,7 +247,7 @@ impl Game {
     }
 }
 
-/// Inside a text that has a colour already.
+/// Formats coins without a style, for use inside styled text.
 fn coins_plain(count: u64) -> String {
     crate::paint::plain(&coins(count))
 }

@@ -71,13 +71,13 @@ impl Game {
         self.keep(format!("{}{name}", crate::records::PREFIX), value);
     }
 
-    /// A room as it is, to be changed.
+    /// A copy of the player's room, for editing.
     fn here(&self, who: &str) -> Option<(String, Room)> {
         let id = self.room_of(who);
         self.rooms.get(&id).map(|room| (id.clone(), room.clone()))
     }
 
-    /// A free id that reminds of a name.
+    /// An unused id derived from a name.
     fn new_id(&self, name: &str) -> String {
         let plain = |letter: char| {
             if letter.is_ascii_alphanumeric() {

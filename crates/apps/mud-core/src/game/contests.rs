@@ -21,7 +21,7 @@ pub(super) struct Round {
     #[serde(with = "crate::records::moment")]
     turns_at: Option<Instant>,
     scores: BTreeMap<String, u64>,
-    /// Of a fight.
+    /// The steps left in a fight.
     left: u64,
 }
 
@@ -32,7 +32,7 @@ impl Round {
 }
 
 impl Game {
-    /// One that stood like this when the last run ended.
+    /// Resumes a contest from the state saved by the previous run.
     pub(super) fn go_on_with_contest(&mut self, at: usize, round: Round) {
         let left = round
             .turns_at
@@ -53,7 +53,7 @@ impl Game {
         self.wake_after(span, Wake::Contest(at));
     }
 
-    /// A contest begins or ends.
+    /// Starts or ends a contest.
     pub(super) fn turn_contest(&mut self, at: usize) {
         // One that was won has ended before its time.
         let round = &self.rounds[at];
@@ -115,7 +115,7 @@ impl Game {
         all.position(|(it, round)| round.is_running && it.kind == kind && it.room == room)
     }
 
-    /// The fight that goes on in a room.
+    /// The fight in progress in a room.
     pub(super) fn fight_in(&self, room: &str) -> Option<usize> {
         self.running(room, ContestKind::Fight)
     }

@@ -27,7 +27,7 @@ const ELSEWHERE: &str =
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) enum Stage {
     Name,
-    /// Of whom, and how often it was wrong.
+    /// Asks for this player's password, and counts the failed attempts.
     Password(String, u8),
     /// Asks whether to register this name.
     IsNew(String),
@@ -39,7 +39,7 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    /// The question.
+    /// The prompt of this stage.
     const fn prompt(&self) -> &'static str {
         match self {
             Self::Name => "What is your name? ",
@@ -97,7 +97,7 @@ impl Game {
         self.ask_for(id, Stage::Name);
     }
 
-    /// A connection that was lost is back, and has shown whose it was.
+    /// Handles a reconnection with a verified resume token for the subject `who`.
     pub fn on_return(&mut self, now: Instant, id: SessionId, who: &str) {
         let Some(who) = self.bearer(who) else {
             return self.on_connect(now, id, false);
@@ -112,7 +112,7 @@ impl Game {
         self.ask_with(id, stage, prompt);
     }
 
-    /// Asks in other words than usual.
+    /// Enters a stage with a custom prompt.
     fn ask_with(&mut self, id: SessionId, stage: Stage, prompt: &str) {
         let is_secret = matches!(
             stage,
@@ -226,7 +226,7 @@ impl Game {
         other.is_none()
     }
 
-    /// Says why, and asks for a name again.
+    /// Shows the reason, and prompts for a name again.
     fn refuse(&mut self, id: SessionId, why: &str) {
         self.say(id, &bad(why));
         self.ask_for(id, Stage::Name);
@@ -470,7 +470,7 @@ impl Game {
         self.leave(who, "goes home.");
     }
 
-    /// Ends a connection after what was shown.
+    /// Closes a connection after its pending output.
     pub(super) fn end(&mut self, id: SessionId) {
         self.sessions.remove(&id);
         self.show(id, Shown::End);

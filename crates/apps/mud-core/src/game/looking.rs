@@ -26,7 +26,7 @@ pub(super) enum Found {
 }
 
 impl Game {
-    /// Does what was typed.
+    /// Parses and executes a command line.
     pub(super) fn obey(&mut self, who: &str, line: &str) {
         // Padding could push a player's text to the start of a row, where it looks like the game's.
         let line = &collapsed(line);
@@ -352,7 +352,7 @@ impl Game {
         self.tell(who, text);
     }
 
-    /// Sends programs what has changed for them.
+    /// Sends a player's client the status and the scene, if they have changed.
     pub(super) fn update(&mut self, who: &str) {
         let Some((id, it)) = self.people.get(who).and_then(|it| Some((it.session?, it))) else {
             return;
@@ -396,7 +396,7 @@ fn unnamed(count: u64) -> String {
     }
 }
 
-/// With a capital, behind marks of colour.
+/// Capitalizes the first letter, skipping style markers.
 pub(super) fn capital(text: &str) -> String {
     let at = text.char_indices().find(|(at, letter)| {
         // The character after a colour mark is its style code.

@@ -81,7 +81,7 @@ impl Game {
         }
     }
 
-    /// One own write of a key is done. True if it was the last one.
+    /// Counts a local write of a key as reported. Returns true if it was the last one in flight.
     pub(super) fn heard(&mut self, key: &str) -> bool {
         let Some(count) = self.unheard.get_mut(key) else {
             return true;
@@ -138,7 +138,7 @@ impl Game {
         self.set_presence(who, presence);
     }
 
-    /// Makes a room what it shall be. Without a value it is as the world's file has it, or gone.
+    /// Sets a room. `None` reverts it to the world file's version, or removes it if there is none.
     pub(super) fn set_room(&mut self, id: &str, room: Option<Room>) {
         self.maps += 1;
         let room = room.or_else(|| self.world.rooms().remove(id));
@@ -177,7 +177,7 @@ impl Game {
         }
     }
 
-    /// Something was said in another region.
+    /// Handles a message from another region.
     fn hear(&mut self, id: &str, talk: Option<Talk>) {
         let is_ours = id.split('/').next() == Some(&self.region);
         let Some(talk) = talk.filter(|_| self.is_open && !is_ours) else {

@@ -7,7 +7,7 @@ use crate::paint::{bad, exit};
 use crate::words::means;
 
 impl Game {
-    /// Goes where an exit leads that was typed as a whole. False if there is none.
+    /// Takes the exit whose name is the whole line. Returns false if there is none.
     pub(super) fn try_exit(&mut self, who: &str, line: &str) -> bool {
         let way = direction(line);
         let room = self.room_of(who);

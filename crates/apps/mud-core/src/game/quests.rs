@@ -188,7 +188,7 @@ impl Game {
         }
     }
 
-    /// A player has said something.
+    /// Handles the effects of a player's speech.
     pub(super) fn said(&mut self, who: &str, text: &str) {
         let (text, room) = (normalized(text), self.room_of(who));
         self.progress(who, |step| {

@@ -20,7 +20,7 @@ use crate::records::{decode, encode, key};
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Rest {
-    /// By the names of the contests.
+    /// Keyed by contest name.
     rounds: BTreeMap<String, Round>,
     offers: Vec<Offer>,
     /// The sign-in stage of each connection without a player.
@@ -49,7 +49,7 @@ impl Game {
             || self.sessions.values().any(|session| session.waits)
     }
 
-    /// This run ends. What is taken out of the game now is its last.
+    /// Saves the volatile state for the next run. The next output that is taken is the last.
     pub fn rest(&mut self, now: Instant) {
         self.now = now;
         let mut errands: BTreeMap<String, Errand> = BTreeMap::new();
@@ -105,7 +105,7 @@ impl Game {
         self.keep(key("rest", &self.region), Some(encode(&rest)));
     }
 
-    /// Takes what the last run has left behind.
+    /// Loads a record saved by the previous run.
     pub(super) fn see_rest(&mut self, id: &str, value: Option<&[u8]>) {
         if self.is_open {
             return;
@@ -121,7 +121,7 @@ impl Game {
         }
     }
 
-    /// Goes on with it.
+    /// Resumes from the saved state.
     pub(super) fn go_on_from_rest(&mut self) {
         for (who, errand) in core::mem::take(&mut self.errands) {
             self.keep(key("rest", &format!("{}/{who}", self.region)), None);

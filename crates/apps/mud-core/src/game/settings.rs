@@ -4,7 +4,7 @@ use crate::game::{Game, Shown};
 use crate::paint::{exit, title};
 use crate::words::first;
 
-/// Letters of what others see.
+/// The maximum length of a player's description, in characters.
 const ABOUT_MAX: usize = 300;
 
 impl Game {

@@ -217,7 +217,7 @@ impl Game {
         ));
     }
 
-    /// Changes what is shown before each line.
+    /// Sets a player's prompt.
     pub(super) fn set_prompt(&mut self, who: &str, prompt: &str) {
         if let Some(id) = self.people.get(who).and_then(|person| person.session) {
             self.show(id, Shown::Prompt(prompt.to_owned()));

@@ -8,7 +8,7 @@ use crate::records::{encode, key};
 use crate::words::around;
 use crate::world::{Event, Place, Thing};
 
-/// Things that one can carry.
+/// The limit on things that a player carries.
 const CARRIED_MAX: usize = 50;
 
 impl Game {
@@ -177,7 +177,7 @@ impl Game {
         }
     }
 
-    /// Coins from one to another, wherever they are.
+    /// Transfers coins to another player, in any room or region.
     fn pay(&mut self, who: &str, whom: &str, amount: u64) {
         let Some(to) = self.find_person(whom, None) else {
             return self.tell(who, bad(&format!("{whom} is not here at the moment.")));

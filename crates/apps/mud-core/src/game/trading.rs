@@ -9,7 +9,7 @@ use crate::records::{encode, key};
 use crate::words::around;
 use crate::world::Place;
 
-/// A thing for coins.
+/// An offer to sell a thing for coins.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Offer {
     pub(super) seller: String,
@@ -142,7 +142,7 @@ impl Game {
         self.ask(Pending::Traded(offer), deal, vec![write]);
     }
 
-    /// The coins are there.
+    /// Completes a trade whose payment succeeded.
     pub(super) fn traded(&mut self, offer: &Offer) {
         let mine = Place::Person(offer.buyer.clone());
         let Some(it) = self.things.put(&offer.thing, mine) else {
@@ -162,7 +162,7 @@ impl Game {
         self.release(&offer.buyer);
     }
 
-    /// They are not: the thing stays where it was.
+    /// Aborts a trade whose payment failed: the seller keeps the thing.
     pub(super) fn untrade(&mut self, offer: &Offer) {
         let theirs = Place::Person(offer.seller.clone());
         self.things.put(&offer.thing, theirs);

@@ -10,7 +10,7 @@ use crate::records::{Audience, encode, key};
 use crate::words::first;
 use crate::world::{Attempt, Level, fill};
 
-/// Attempts to mine that one can ask for at once.
+/// The limit on mining attempts per command.
 const TIMES_MAX: u32 = 1_000;
 
 /// A player's work in progress.
@@ -26,7 +26,7 @@ pub(super) enum Kind {
     Mine(u32),
     /// With the problem's number of solutions when the player joined.
     Solve(u64),
-    /// The answer to the first question about the problem isn't there yet.
+    /// Waiting for the first read of the problem's counter.
     Read,
     /// A contest, by number.
     Fight(usize),
@@ -74,7 +74,7 @@ impl Game {
         })
     }
 
-    /// Ends a player's work, if any, and says so.
+    /// Ends a player's work, if any, and tells them.
     pub(super) fn interrupt_work(&mut self, who: &str) {
         if self.stop_work(who) {
             self.tell(who, self.world.phrases.interrupted.clone());

@@ -1,4 +1,5 @@
-//! Every kernel's choices and bounds beside `f64` distances, for generated shapes and values.
+//! Checks every kernel's choices and bounds against `f64` distances, for generated shapes and
+//! values.
 
 use stdx::Prng;
 
@@ -98,7 +99,7 @@ fn choices_are_exact_and_bounds_hold() {
     assert!(3 * screened >= eligible, "{screened} of {eligible}");
 }
 
-/// With so many, a key's position overwrites low bits of its score.
+/// With this many, a key's position overwrites low bits of its score.
 #[test]
 fn thousands_of_candidates() {
     let mut prng = Prng::from_seed(1);

@@ -14,7 +14,7 @@ use crate::web::fields::Fields;
 use crate::web::frame::date;
 use crate::web::{Page, Site, see};
 
-/// The longest time a coupon may be good for, in days.
+/// The longest validity of a coupon, in days.
 const DAYS_MAX: i64 = 3_650;
 
 pub(super) fn section(

@@ -26,7 +26,7 @@ const RESTOCK: &str = "restock-";
 /// Pending refund tasks of one order that its page adds up.
 const PENDING_MAX: usize = 1_000;
 
-/// The address of an order's page.
+/// The URL of an order's page.
 pub(in crate::web) fn link(buyer: &Party, order: &OrderId) -> String {
     let (buyer, order) = (in_address(buyer.id()), in_address(order.as_str()));
     format!("/desk/order?buyer={buyer}&order={order}")

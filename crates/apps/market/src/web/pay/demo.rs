@@ -21,11 +21,11 @@ use crate::web::{Page, Site, see};
 /// Its name.
 const NAME: &str = "demo";
 
-/// How late a late message is, and how often refunds are looked for.
+/// The delay of a late webhook, and the polling interval for refunds.
 const LATE: Duration = Duration::from_secs(20);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What it can be told to do.
+/// The behaviours that a buyer can select.
 const WAYS: [(&str, &str); 5] = [
     ("pay", "Pay"),
     ("decline", "Decline"),
@@ -77,7 +77,7 @@ fn amount(asked: &Fields) -> Result<Money, Refusal> {
     Ok(Money::new(asked.number("amount", "Amount")?, currency))
 }
 
-/// Does as it is told.
+/// Performs the selected behaviour.
 pub(in crate::web) async fn act(State(site): State<Arc<Site>>, fields: Fields) -> Page {
     let provider = site.payments.named(NAME).ok_or_else(PageError::not_found)?;
     let asked = provider
@@ -120,7 +120,7 @@ pub(in crate::web) async fn act(State(site): State<Arc<Site>>, fields: Fields) -
 }
 
 impl Site {
-    /// Gives play money back, for ever.
+    /// Completes the demo provider's refunds periodically. Never returns.
     pub(crate) async fn give_play_money_back(&self) {
         while self.payments.named(NAME).is_some() {
             match self.refunds(NAME).await {
