@@ -10,7 +10,7 @@ use listen::Tls;
 
 use super::{RunArgs, interrupted};
 
-/// Validates the arguments, and makes them valid on other machines.
+/// Validates the arguments, and makes the input paths absolute for workers on other machines.
 pub(super) fn adapt(args: &mut RunArgs) -> Result<()> {
     ensure!(
         args.mapper_at.is_empty() && args.reducer_at.is_empty(),

@@ -98,7 +98,7 @@ struct Gather {
     starts: [*const f32; BLOCK],
     count: usize,
     dimension: usize,
-    /// How many floats after each row lies the one to prefetch.
+    /// The prefetch distance: an offset in floats from each row.
     #[cfg_attr(
         not(target_arch = "x86_64"),
         expect(dead_code, reason = "only x86 prefetches")
@@ -106,7 +106,7 @@ struct Gather {
     ahead: usize,
 }
 
-/// What a scan reads and writes, all of it for up to [`BLOCK`] points.
+/// The inputs and outputs of a scan of up to [`BLOCK`] points.
 #[derive(Debug)]
 pub(crate) struct Scan<'a> {
     /// `dimension * BLOCK` floats: the points, transposed.
@@ -117,7 +117,7 @@ pub(crate) struct Scan<'a> {
     pub(crate) index: &'a mut [u32; BLOCK],
 }
 
-/// What a screening reads and writes, for up to [`BLOCK`] rows.
+/// The inputs and outputs of a screening of up to [`BLOCK`] rows.
 #[cfg(target_arch = "x86_64")]
 #[derive(Debug)]
 pub(crate) struct Screening<'a> {
@@ -134,7 +134,7 @@ pub(crate) struct Screening<'a> {
     pub(crate) index: &'a mut [u32; BLOCK],
 }
 
-/// Whether this CPU screens points with so many coordinates and candidates.
+/// Whether this CPU uses screening for this dimension and number of candidates.
 pub(crate) fn is_screened(isa: Isa, dimension: usize, candidates: usize) -> bool {
     #[cfg(target_arch = "x86_64")]
     let is_available = isa == Isa::Avx512 && Screen::is_available();
@@ -358,7 +358,7 @@ pub(crate) fn nearest(
     }
 }
 
-/// Takes rows out of the sums they were in and adds them to others.
+/// Moves rows from the sums of their old centroids to those of their new ones.
 pub(crate) fn accumulate(
     isa: Isa,
     points: &Points,
@@ -380,7 +380,7 @@ pub(crate) fn accumulate(
 
 /// # Safety
 ///
-/// The instructions are here.
+/// The CPU supports the instruction set.
 #[inline(always)]
 unsafe fn mutual_lanes<L: Lanes>(dimension: usize, rows: &[f32], squares: &mut [f32]) {
     let (count, whole) = (rows.len() / dimension, dimension - dimension % L::WIDTH);

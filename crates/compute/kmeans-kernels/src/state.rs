@@ -12,11 +12,11 @@ use crate::points::Points;
 use crate::rounding::Rounding;
 use crate::simd::{accumulate, is_screened};
 
-/// Points are looked at in chunks that stay in the second-level cache, ...
+/// The minimum chunk size. Points are processed in chunks that stay in the L2 cache.
 const CHUNK_ROWS_MIN: usize = 8192;
-/// ... but in larger ones if there are so many centroids that groups would be small, ...
+/// Chunks grow to this many rows per centroid, so that groups do not become too small.
 const ROWS_PER_CENTROID: usize = 256;
-/// ... up to this.
+/// The maximum chunk size.
 const CHUNK_ROWS_MAX: usize = 1 << 18;
 /// Candidates are taken from a little farther than necessary, for a better lower bound.
 const REACH: f32 = 1.15;
@@ -27,7 +27,7 @@ const WORTH: f64 = 0.8;
 const SCREENED_POINT_COSTS: (f64, f64) = (80.0, 200.0);
 /// From this many centroids on, a scan costs enough more than a gather to defer rows.
 const DEFERRED_CENTROIDS_MIN: usize = 128;
-/// After such a step one goes without bounds, after the next such step two, up to this many.
+/// After an unprofitable pruned step, bounds are skipped for one step, then two, up to this many.
 const PAUSE_MAX: u8 = 8;
 
 /// The work done by one step.
@@ -42,7 +42,7 @@ pub struct Work {
 }
 
 impl Work {
-    /// Adds another step's.
+    /// Adds another step's work.
     pub const fn add(&mut self, other: Self) {
         self.visited += other.visited;
         self.evaluated += other.evaluated;
@@ -55,19 +55,19 @@ impl Work {
 /// A cache: a fresh one gives the same assignments and sums, bit for bit.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// The centroids that all the below is about; `None` before the first step.
+    /// The centroids that the fields below refer to; `None` before the first step.
     reference: Option<Centroids>,
     scale: Option<Scale>,
     assigned: Vec<u32>,
-    /// Above the distance to the point's centroid.
+    /// An upper bound on the distance to the point's centroid.
     upper: Vec<f32>,
-    /// Below the distance to every other centroid.
+    /// A lower bound on the distance to every other centroid.
     lower: Vec<f32>,
     sums: Vec<i64>,
     counts: Vec<u64>,
     /// Steps left without bounds.
     pause: u8,
-    /// How many there were the last time.
+    /// The length of the previous pause.
     last_pause: u8,
 }
 
@@ -79,7 +79,7 @@ struct Drift {
     nearest: f32,
 }
 
-/// The tools of one step.
+/// The inputs and scratch buffers of one step.
 struct Step<'a> {
     points: &'a Points,
     centroids: &'a Centroids,
@@ -97,7 +97,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Whether so much pruned work for some rows is cheaper than a dense step.
+    /// Whether this much pruned work for some rows is cheaper than a dense step.
     fn is_worth(&self, work: Work, rows: usize) -> bool {
         let (dense, pruned) = self.point_costs;
         let cost = work.evaluated as f64 + pruned * work.visited as f64;
@@ -195,7 +195,7 @@ impl State {
         &self.counts
     }
 
-    /// Looks at every point from `first` on.
+    /// Scans every point from `first` on, without pruning.
     fn dense(&mut self, step: &mut Step<'_>, first: usize) {
         let mut rows = Vec::with_capacity(BLOCK);
         for start in (first..step.points.rows()).step_by(BLOCK) {
@@ -215,7 +215,7 @@ impl State {
         self.settle(step, rows, None);
     }
 
-    /// Looks at the points whose bounds do not decide, grouped by their centroid.
+    /// Scans the points that their bounds cannot prune, grouped by their centroid.
     fn pruned(&mut self, step: &mut Step<'_>, table: &[Drift]) {
         let rows = step.points.rows();
         let chunk_rows = (step.centroids.count() * ROWS_PER_CENTROID)
@@ -269,7 +269,8 @@ impl State {
         }
     }
 
-    /// Moves the bounds of a chunk with the centroids and lists the points they don't decide.
+    /// Updates a chunk's bounds by the centroids' drift, and lists the points that they cannot
+    /// prune.
     fn test(&mut self, chunk: Range<usize>, table: &[Drift], survivors: &mut [u32]) -> usize {
         let mut count = 0;
         let assigned = &self.assigned[chunk.clone()];
@@ -290,7 +291,7 @@ impl State {
         count
     }
 
-    /// Looks at up to 64 points of one centroid: its neighbours only, if that is enough.
+    /// Scans up to 64 points of one centroid, against only the nearby centroids if that suffices.
     fn visit(&mut self, step: &mut Step<'_>, group: usize, rows: &[u32]) {
         let Some(distances) = step.centroids.distances(group) else {
             return step.deferred.extend_from_slice(rows);
@@ -362,8 +363,8 @@ impl State {
         changed
     }
 
-    /// Takes over what a scan found. With `limit`, the scan left out centroids that are
-    /// `limit.1` or farther from the old one, which is at most `limit.0` away.
+    /// Applies the result of a scan. With `limit`, the scan left out centroids that are `limit.1`
+    /// or farther from the old one, which is at most `limit.0` away.
     fn settle(&mut self, step: &mut Step<'_>, rows: &[u32], limit: Option<(&[f32; BLOCK], f32)>) {
         let uppers = step.block.uppers();
         let mut lowers = *step.block.lowers();

@@ -33,7 +33,7 @@ pub(crate) const fn bits(seed: u64, round: u64, row: u64) -> u64 {
     Draws::new(seed, round, row).bits(0)
 }
 
-/// The finisher of `SplitMix64`.
+/// The finalizer of `SplitMix64`.
 #[inline]
 const fn mix(mut z: u64) -> u64 {
     z = z.wrapping_add(GAMMA);

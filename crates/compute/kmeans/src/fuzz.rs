@@ -28,7 +28,7 @@ pub fn lines(bytes: &[u8]) {
     }
 }
 
-/// Good lines.
+/// Seed inputs: valid lines.
 #[must_use]
 pub fn line_samples() -> Vec<Vec<u8>> {
     [

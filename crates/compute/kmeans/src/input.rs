@@ -45,7 +45,7 @@ pub enum InputError {
     /// A line is not a point.
     #[error("{path}, line {line}: {what}")]
     Line {
-        /// Which file.
+        /// The file.
         path: String,
         /// Counted from 1.
         line: u64,
@@ -55,7 +55,7 @@ pub enum InputError {
     /// A row of a binary file is not a point.
     #[error("{path}, row {row}: {what}")]
     Row {
-        /// Which file.
+        /// The file.
         path: String,
         /// Counted from 0, as in Python.
         row: u64,
@@ -65,7 +65,7 @@ pub enum InputError {
     /// A file as a whole can't be used.
     #[error("{path}: {what}")]
     File {
-        /// Which file.
+        /// The file.
         path: String,
         /// The error message.
         what: String,
@@ -92,7 +92,7 @@ impl InputError {
     }
 }
 
-/// How a file is written.
+/// A file's format.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Format {
     /// Numbers in lines.
@@ -104,11 +104,11 @@ pub(crate) enum Format {
     /// One row group.
     Parquet {
         group: u64,
-        /// How many rows the groups before it have.
+        /// The number of rows in the preceding row groups.
         before: u64,
-        /// How many columns it has.
+        /// The number of columns.
         width: usize,
-        /// The places of the coordinates among its columns.
+        /// The indexes of the coordinate columns.
         columns: Vec<usize>,
         /// For each of `columns`, the length of its lists, or 0 for plain numbers. Empty if there
         /// are no lists.
@@ -116,17 +116,17 @@ pub(crate) enum Format {
     },
 }
 
-/// What is known of a file's points.
+/// The result of inspecting a file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Facts {
     pub(crate) dimension: usize,
-    /// Of the coordinates; empty if they have none.
+    /// The names of the coordinates; empty if they have none.
     pub(crate) names: Vec<String>,
     /// The names of all columns, coordinates or not; empty if they have none.
     pub(crate) header: Vec<String>,
     /// The number of all columns.
     pub(crate) width: usize,
-    /// What was decided that a person should know, to be read after the file's name.
+    /// Decisions to report to the user, each as a phrase that follows the file's name.
     pub(crate) notes: Vec<String>,
 }
 
@@ -165,7 +165,7 @@ impl Segment {
         }
     }
 
-    /// A range can be cut at multiples of this.
+    /// The alignment at which a range can be split.
     fn unit(&self) -> u64 {
         match &self.format {
             Format::Text(text) if text.lines == Lines::Apart => 1,
@@ -185,7 +185,7 @@ pub(crate) fn share(segments: &[Segment], shares: usize) -> Vec<Vec<Segment>> {
         .collect()
 }
 
-/// The bytes of all segments from `from` to `to`, as if they were one.
+/// The byte range `from..to` of the concatenated segments.
 fn range(all: &[Segment], from: u64, to: u64) -> Vec<Segment> {
     let mut segments = Vec::new();
     let mut before = 0;
@@ -306,7 +306,7 @@ fn read_segment(
     }
 }
 
-/// What makes a row of a binary file unusable, if anything.
+/// The reason why a row of a binary file is invalid, if it is.
 fn row_objection(row: &[f64], allow_missing: bool) -> Option<String> {
     let mut present = row.iter().filter(|value| !value.is_nan());
     present.find_map(|&value| objection(value)).or_else(|| {
@@ -315,7 +315,7 @@ fn row_objection(row: &[f64], allow_missing: bool) -> Option<String> {
     })
 }
 
-/// What makes a number unusable, if anything.
+/// The reason why a number is invalid, if it is.
 pub(crate) fn objection(value: f64) -> Option<String> {
     if !value.is_finite() {
         return Some(format!("`{value}` is not a finite number"));
@@ -325,7 +325,7 @@ pub(crate) fn objection(value: f64) -> Option<String> {
     })
 }
 
-/// What a file holds, without its header; nothing if it has no points.
+/// Inspects a file and returns its data segments, without the header; `None` if it has no points.
 fn inspect(found: &Found, reading: &Reading) -> Result<Option<(Vec<Segment>, Facts)>, InputError> {
     let location = &found.location;
     let (format, compression) = found.guess();

@@ -41,9 +41,9 @@ pub enum JobError {
     /// There are fewer points than centroids.
     #[error("k is {k}, but the input has only {rows} points")]
     TooFewPoints {
-        /// Centroids.
+        /// The number of centroids.
         k: usize,
-        /// Points.
+        /// The number of points.
         rows: u64,
     },
     /// The file with initial centroids does not fit.
@@ -53,21 +53,21 @@ pub enum JobError {
     InitialCentroids {
         /// The file.
         path: PathBuf,
-        /// Its points.
+        /// Its number of points.
         found: usize,
-        /// Their coordinates.
+        /// Their dimension.
         found_dimension: usize,
-        /// Centroids.
+        /// The number of centroids.
         k: usize,
-        /// Coordinates of the input.
+        /// The dimension of the input.
         dimension: usize,
     },
     /// A task exceeded its limit of attempts.
     #[error("{task} failed {attempts} times; the last answer: {last}")]
     Attempts {
-        /// Which task.
+        /// The task.
         task: String,
-        /// How often it was tried.
+        /// The number of attempts.
         attempts: u32,
         /// The last error.
         last: String,
@@ -78,15 +78,15 @@ pub enum JobError {
     /// No worker is left.
     #[error("no {0} is left: all of them were lost")]
     NobodyLeft(&'static str),
-    /// A worker refused, and another would too.
+    /// A worker rejected a request, and a retry elsewhere would fail too.
     #[error("{0}")]
     Refused(String),
     /// A result could not be written.
     #[error("cannot write {path}")]
     Write {
-        /// Where to.
+        /// The destination.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
@@ -105,9 +105,9 @@ impl JobError {
     }
 }
 
-/// Where the parts are.
+/// Executes operations on all parts, locally or on workers.
 pub(crate) trait Cluster {
-    /// Reads the input; the facts of all parts together.
+    /// Reads the input, and returns the merged facts of all parts.
     async fn load(&mut self) -> Result<Facts, JobError>;
     /// One map and one reduce.
     async fn step(
@@ -116,7 +116,7 @@ pub(crate) trait Cluster {
         scale: Scale,
         sample: Option<Sample>,
     ) -> Result<Sums, JobError>;
-    /// What all parts together answer.
+    /// Queries all parts and merges their answers.
     async fn ask(&mut self, question: Question, centers: &[f64]) -> Result<Answer, JobError>;
     /// The centroid of every row, in order.
     async fn assign(
@@ -132,16 +132,16 @@ pub(crate) trait Cluster {
 pub enum Event<'a> {
     /// The input was read.
     Loaded {
-        /// Points.
+        /// The number of points.
         rows: u64,
-        /// Their coordinates.
+        /// Their dimension.
         dimension: usize,
     },
     /// A run has its first centroids (in the input's coordinates).
     Seeded {
         /// Counted from 1.
         run: u32,
-        /// Row after row.
+        /// The centroids, in row-major order.
         centers: &'a [f64],
     },
     /// An iteration has finished.
@@ -162,34 +162,34 @@ pub struct Iteration {
     pub iteration: u32,
     /// The sum of squared distances before the centroids moved; absent for a mini-batch.
     pub inertia: Option<f64>,
-    /// How far they moved: squares, summed.
+    /// The sum of the centroids' squared movements.
     pub shift: f64,
     /// Clusters that were empty and got a new centroid.
     pub reseeded: Vec<u32>,
-    /// Clusters that were empty and stayed where they were: no point is apart from its centroid.
+    /// Empty clusters that were not reseeded, because every point lies on its centroid.
     pub empty: Vec<u32>,
     /// Points that their bounds could not prune.
     pub visited: u64,
     /// Distances that were evaluated.
     pub evaluated: u64,
-    /// How long it took.
+    /// The duration.
     pub milliseconds: f64,
 }
 
 /// A job's result.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Points.
+    /// The number of points.
     pub rows: u64,
-    /// Their coordinates.
+    /// Their dimension.
     pub dimension: usize,
-    /// The centroids of the best run, row after row.
+    /// The centroids of the best run, in row-major order.
     pub centers: Vec<f64>,
-    /// How many points each has.
+    /// The number of points in each cluster.
     pub counts: Vec<u64>,
     /// The sum of squared distances of all points from their centroids.
     pub inertia: f64,
-    /// Whether it stopped because the centroids hardly moved.
+    /// Whether it stopped because the centroids converged.
     pub converged: bool,
     /// The best run's iterations.
     pub iterations: Vec<Iteration>,
@@ -204,9 +204,9 @@ pub struct Outcome {
     /// The run and the iteration of the checkpoint from which the job resumed, if it did.
     pub resumed: Option<(u32, usize)>,
     pub(crate) scale: Scale,
-    /// `centers` as the parts have them.
+    /// `centers` in preprocessed coordinates.
     pub(crate) centred: Vec<f64>,
-    /// `sample` as the parts have it.
+    /// `sample` in preprocessed coordinates.
     pub(crate) centred_sample: Vec<f64>,
     /// The total sample weight of each cluster.
     weights: Vec<f64>,
@@ -253,11 +253,11 @@ pub(crate) struct Job<'a, C> {
     observer: &'a mut dyn FnMut(Event<'_>),
 }
 
-/// A value with as few decimals as its error leaves certain.
+/// Rounds a value to the decimals that its error leaves certain.
 fn round(value: f64, error: f64) -> f64 {
     /// Powers of ten up to this are exact.
     const DECIMALS_MAX: i32 = 22;
-    /// Integers up to this, too.
+    /// Integers up to this are exact.
     const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
     let mut decimals = -(2.0 * error).log10().floor();
     if !(0.0..=f64::from(DECIMALS_MAX)).contains(&decimals) {
@@ -278,7 +278,7 @@ fn round(value: f64, error: f64) -> f64 {
     found
 }
 
-/// Loads, runs as often as asked, and keeps the best.
+/// Loads the input, performs all runs, and keeps the best.
 pub(crate) async fn run<C: Cluster>(
     cluster: &mut C,
     options: &Options,
@@ -471,7 +471,7 @@ impl<C: Cluster> Job<'_, C> {
         Ok((next, sums, report))
     }
 
-    /// One step with a sample: each centroid moves to the mean of all points it ever got.
+    /// One mini-batch step: each centroid moves to the mean of all points ever assigned to it.
     async fn batch(
         &mut self,
         centers: &[f64],
@@ -599,7 +599,7 @@ impl<C: Cluster> Job<'_, C> {
         pairs.map(|(value, error)| round(value, error)).collect()
     }
 
-    /// Another seed for every run.
+    /// A distinct seed for each run.
     pub(crate) fn seed_of(&self, run: u32) -> u64 {
         crate::chance::bits(self.options.seed, 0, u64::from(run))
     }
@@ -630,7 +630,7 @@ impl Iteration {
     }
 }
 
-/// Waits for all of some futures, on this task.
+/// Awaits all futures concurrently, on this task.
 pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     let mut pending: Vec<_> = futures
         .map(|future| (Some(Box::pin(future)), None))

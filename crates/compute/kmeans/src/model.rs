@@ -15,7 +15,7 @@ const VERSION: u32 = 1;
 pub(crate) struct Saved {
     version: u32,
     pub(crate) distance: Distance,
-    /// What each column is multiplied by.
+    /// The scale factor of each column.
     pub(crate) factors: Vec<f64>,
     /// The column means of the training data, if they replaced missing values.
     pub(crate) means: Vec<f64>,

@@ -6,14 +6,14 @@ use std::str::FromStr;
 
 use crate::limits::{CENTERS_MAX, PARTS_MAX};
 
-/// How the first centroids are found.
+/// The seeding method.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Init {
     /// k-means||: a few rounds over the data, then k-means++ among some candidates.
     Parallel,
     /// k-means++: one pass over the data for each centroid.
     PlusPlus,
-    /// Rows, all equally likely.
+    /// Rows sampled uniformly.
     Random,
     /// The first rows of the input.
     First,
@@ -48,10 +48,10 @@ impl fmt::Display for Init {
     }
 }
 
-/// The numbers of a job.
+/// The parameters of a job.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How many centroids.
+    /// The number of centroids.
     pub k: usize,
     /// Parts of the input, each with a mapper.
     pub mappers: usize,
@@ -64,7 +64,7 @@ pub struct Options {
     pub tolerance: f64,
     /// The seed of all randomness.
     pub seed: u64,
-    /// How the first centroids are found.
+    /// The seeding method.
     pub init: Init,
     /// The number of runs with different seeds, of which the best is kept.
     pub restarts: u32,

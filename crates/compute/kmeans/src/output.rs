@@ -38,13 +38,13 @@ const BY_ID: &str = "assignments-by-id.csv";
 #[derive(Debug)]
 pub struct Results {
     directory: PathBuf,
-    /// A file without a name, so that a job that is killed leaves nothing behind.
+    /// An anonymous temporary file, so that a killed job leaves nothing behind.
     assignments: BufWriter<File>,
     path: PathBuf,
     /// Each centroid's line; empty for `.npy`.
     lines: Vec<Vec<u8>>,
     rows: u64,
-    /// Of the coordinates, if they have any.
+    /// The names of the coordinates, if they have any.
     names: Vec<String>,
     skipped: u64,
     model: Option<Saved>,
@@ -114,7 +114,7 @@ impl Results {
         })
     }
 
-    /// Gives the columns of `centroids.csv` names.
+    /// Sets the column names of `centroids.csv`.
     #[must_use]
     pub fn with_names(mut self, names: &[String]) -> Self {
         self.names = names.to_vec();
@@ -253,7 +253,7 @@ fn npy_header(rows: u64) -> Vec<u8> {
     header
 }
 
-/// A line of names. If one could be a number, all are in quotes: so they read back as names.
+/// The header line. If any name could be a number, all are quoted, so that they read back as names.
 fn header(names: &[String]) -> String {
     if names.is_empty() {
         return String::new();

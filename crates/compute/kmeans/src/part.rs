@@ -23,14 +23,14 @@ mod weights;
 use near::Near;
 use weights::Weights;
 
-/// What is known of a part once it is read.
+/// A summary of a loaded part.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Facts {
     pub(crate) rows: u64,
     pub(crate) magnitude: f32,
 }
 
-/// Take rows with this probability.
+/// A random sample: each row is included with this probability.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
     pub(crate) seed: u64,
@@ -77,11 +77,11 @@ impl Sums {
     }
 }
 
-/// Something to find out about rows; most of it beside some centres.
+/// A query over the rows, usually relative to some centres.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Question {
-    /// The rows with the smallest draws: a choice of rows, all equally likely.
+    /// A uniform sample: the rows with the smallest draws.
     Smallest { seed: u64, count: usize },
     /// One row, with a probability proportional to its squared distance from the centres.
     Race { seed: u64, round: u64 },
@@ -97,14 +97,14 @@ pub(crate) enum Question {
     Farthest { count: usize },
     /// The sum of the squared distances from the assigned centres.
     Inertia { largest: f64, scale: i32 },
-    /// Every so many rows.
+    /// Every `stride`-th row.
     Spread { stride: u64 },
     /// The first rows.
     First { count: u64 },
 }
 
 impl Question {
-    /// Whether it makes sense only with centres.
+    /// Whether the query needs centres.
     pub(crate) const fn is_about_centers(self) -> bool {
         !matches!(
             self,
@@ -113,18 +113,18 @@ impl Question {
     }
 }
 
-/// A row that was asked for.
+/// A row selected by a query.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Row {
     pub(crate) row: u64,
-    /// What it was chosen by.
+    /// Its selection key.
     pub(crate) key: f64,
     pub(crate) center: u32,
     pub(crate) mass: u64,
     pub(crate) values: Vec<f32>,
 }
 
-/// What a part, or all parts together, know.
+/// The result of a query, from one part or merged from all.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Answer {
     pub(crate) counts: Vec<u64>,
@@ -147,7 +147,7 @@ impl Answer {
         }
     }
 
-    /// Takes in another part's answer.
+    /// Merges another part's answer.
     pub(crate) fn merge(&mut self, question: Question, other: Self) {
         if self.counts.is_empty() {
             self.counts = other.counts;
@@ -189,7 +189,7 @@ struct Shard {
     points: Points,
     /// For each skipped row, the number of points before it.
     skipped: Vec<usize>,
-    /// The rows of the part before.
+    /// The number of the part's rows in earlier shards.
     before: u64,
     state: State,
     near: Near,
@@ -290,7 +290,7 @@ impl Part {
         Sums::total(sums, count, dimension)
     }
 
-    /// The same for some of the rows, without remembering anything.
+    /// As `step`, for a sample of the rows and without updating the state.
     pub(crate) fn sample(&mut self, centers: &[f64], scale: Scale, sample: Sample) -> Sums {
         let (isa, dimension) = (self.isa, self.dimension);
         let centroids = Centroids::new(dimension, centers);

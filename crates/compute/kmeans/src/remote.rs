@@ -39,7 +39,7 @@ mod proto {
     tonic::include_proto!("kontiki.kmeans.v1");
 }
 
-/// A connection that takes longer than this is none: it is this machine, or one near it.
+/// The connect timeout. Workers are on this machine or a nearby one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const WINDOW_BYTES: u32 = 8 << 20;
 

@@ -24,7 +24,7 @@ const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duratio
 /// The workers that a job needs.
 #[derive(Clone, Debug)]
 pub struct Workers {
-    /// How many.
+    /// The number of workers.
     pub count: u32,
     /// CPUs for each.
     pub cpus: u32,
@@ -37,7 +37,7 @@ pub struct Workers {
 pub(crate) struct Census {
     pub(crate) running: u32,
     pub(crate) waiting: u32,
-    /// Why one of them waits.
+    /// The reason why a worker is pending.
     pub(crate) reason: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub struct Fleet {
     backend: Backend,
     credentials: Credentials,
     program: String,
-    /// How workers name this machine.
+    /// This machine's host name or address, as workers reach it.
     host: String,
     listen: SocketAddr,
     is_submitted: bool,

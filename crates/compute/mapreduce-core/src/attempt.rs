@@ -12,25 +12,25 @@ use crate::message::Progress;
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {
-    /// To have the result.
+    /// Regular execution, to produce the task's result.
     Regular,
     /// Speculative execution of a straggler.
     Backup,
-    /// To compare with the result.
+    /// Re-execution, to compare with the committed result.
     Audit,
 }
 
-/// An execution that the coordinator believes to run.
+/// An attempt that the coordinator considers running.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
     pub(crate) task: TaskId,
     pub(crate) worker: WorkerId,
     pub(crate) purpose: Purpose,
     pub(crate) started: Instant,
-    /// When it was last sent, or mentioned by the worker.
+    /// When its assignment was last sent, or the worker last reported it.
     pub(crate) known: Instant,
     pub(crate) progress: Progress,
-    /// When its part of the whole last grew.
+    /// When its progress last advanced.
     pub(crate) progressed: Instant,
 }
 
@@ -47,7 +47,7 @@ impl Attempt {
         }
     }
 
-    /// The worker mentioned it.
+    /// Records a progress report from the worker.
     pub(crate) fn observe(&mut self, progress: &Progress, now: Instant) {
         self.known = now;
         let part = self.progress.part;

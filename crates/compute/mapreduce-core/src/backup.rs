@@ -9,9 +9,10 @@ use crate::id::{Stage, TaskId, WorkerId};
 use crate::job::Job;
 use crate::worker::Worker;
 
-/// A copy must be expected to take less than this part of what is left.
+/// A backup starts if the attempt's remaining time exceeds a fresh copy's expected time by this
+/// factor.
 const GAIN: f64 = 1.5;
-/// A worker that is so much slower than others gets no copies, and none is taken as typical.
+/// A worker that is at least this many times slower than others gets no backups.
 const SLOW: f64 = 2.0;
 
 impl Job {
@@ -53,7 +54,7 @@ impl Job {
         self.workers.values().any(room)
     }
 
-    /// How late an attempt is, if it is so late that a copy would be done earlier.
+    /// An attempt's lateness, if a backup is expected to finish sooner.
     fn lateness(&self, attempt: &Attempt) -> Option<Duration> {
         let now = self.now;
         let task = self.task(attempt.task);

@@ -73,7 +73,7 @@ impl Job {
         });
     }
 
-    /// Compares with what is known of the task; a difference ends the job.
+    /// Compares a result with the task's known digests; a mismatch fails the job.
     pub(crate) fn agrees(&mut self, name: TaskId, id: AttemptId, print: &Print) -> bool {
         if planted!(self.config, MismatchIgnored) {
             return true;
@@ -94,7 +94,7 @@ impl Job {
         false
     }
 
-    /// A report of an attempt that was given up, or that won already.
+    /// Handles a report from an attempt that was abandoned or is already committed.
     fn on_late_report(&mut self, worker: WorkerId, id: AttemptId, report: Report) {
         let Some(&name) = self.retired.get(&id) else {
             return self.send(worker, ToWorker::Discard { attempt: id });
@@ -171,7 +171,7 @@ impl Job {
         );
     }
 
-    /// Gives up an attempt that failed.
+    /// Abandons a failed attempt.
     pub(crate) fn fail_attempt(&mut self, id: AttemptId, failure: Failure) {
         if let Some(attempt) = self.delist(id) {
             self.record_failure(id, &attempt, failure);
@@ -259,7 +259,8 @@ impl Job {
         }
     }
 
-    /// The job's code failed at a record that may be left out, once it did `after` times.
+    /// Handles a failure of user code at a skippable record, which is skipped after `after`
+    /// failures.
     fn apply_bad_record(&mut self, name: TaskId, record: u64, message: String, after: u32) {
         let config = &self.config;
         // Code that fails at another record each time must end, too.
@@ -302,7 +303,7 @@ impl Job {
         }
     }
 
-    /// Stops an attempt that is of no use any more.
+    /// Cancels an attempt that is no longer needed.
     pub(crate) fn cancel(&mut self, id: AttemptId, how: How) {
         let Some(attempt) = self.delist(id) else {
             return;
@@ -318,16 +319,15 @@ impl Job {
         });
     }
 
-    /// Lets an attempt's file go. Only called when the journal durably says that the attempt
-    /// will never be a result: a coordinator that was replaced could otherwise remove what its
-    /// successor has adopted.
+    /// Deletes an attempt's file. Called only once the journal durably excludes the attempt as a
+    /// result: a deposed coordinator could otherwise remove a file that its successor has adopted.
     pub(crate) fn remove_file(&mut self, attempt: AttemptId, task: TaskId) {
         if task.stage == Stage::Reduce {
             self.actions.push_back(Action::Remove { attempt, task });
         }
     }
 
-    /// A map's output can't be had any more: the map is executed again, if that matters.
+    /// Marks a map's output as lost. The map is rerun if the output is still needed.
     pub(crate) fn lose_output(&mut self, map: u32) {
         if planted!(self.config, LostReexecution) || self.outputs_are_consumed() {
             return;

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 /// The shape of a job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// How many map tasks; 0 for empty input.
+    /// The number of map tasks; 0 for empty input.
     pub maps: u32,
-    /// How many reduce tasks, at least 1.
+    /// The number of reduce tasks, at least 1.
     pub reduces: u32,
     /// The seed that selects the tasks to audit.
     pub seed: u64,
@@ -34,7 +34,7 @@ pub struct Config {
     pub tick: Duration,
     /// How long a job may be without workers before it fails.
     pub no_worker: Duration,
-    /// The whole job ends after this.
+    /// The time limit of the whole job.
     pub deadline: Option<Duration>,
     /// Errors of the user's functions before a task, and the job, fails.
     pub user_failures_max: u32,

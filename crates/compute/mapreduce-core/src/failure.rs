@@ -38,10 +38,10 @@ pub enum Failure {
     /// It made no progress for too long.
     #[error("it made no progress for {seconds} s")]
     Stalled {
-        /// How long.
+        /// The duration.
         seconds: u64,
     },
-    /// Its report makes no sense.
+    /// Its report is malformed.
     #[error("its report is malformed: {message}")]
     Malformed {
         /// The error message.
@@ -66,7 +66,7 @@ pub enum JobError {
     TaskFailed {
         /// The task.
         task: TaskId,
-        /// How often.
+        /// The number of failures.
         times: u32,
         /// The last failure.
         last: Failure,
@@ -76,7 +76,7 @@ pub enum JobError {
     TaskLost {
         /// The task.
         task: TaskId,
-        /// How many.
+        /// The number of losses.
         times: u32,
     },
     /// A map's output was lost too many times.
@@ -84,7 +84,7 @@ pub enum JobError {
     OutputLost {
         /// The task.
         task: TaskId,
-        /// How often.
+        /// The number of losses.
         times: u32,
     },
     /// More bad records than the job allows.
@@ -95,9 +95,9 @@ pub enum JobError {
         /// The last record's error.
         #[serde(default)]
         message: String,
-        /// Where.
+        /// Its task.
         task: TaskId,
-        /// Which.
+        /// Its position.
         record: u64,
     },
     /// Two executions of one task gave different results.
@@ -107,11 +107,11 @@ pub enum JobError {
     NonDeterministic {
         /// The task.
         task: TaskId,
-        /// One execution.
+        /// The first attempt.
         first: AttemptId,
         /// Its digest.
         first_digest: Digest,
-        /// Another.
+        /// The second attempt.
         second: AttemptId,
         /// Its digest.
         second_digest: Digest,
@@ -119,13 +119,13 @@ pub enum JobError {
     /// There was no worker for too long.
     #[error("no worker for {seconds} s")]
     NoWorkers {
-        /// How long.
+        /// The duration.
         seconds: u64,
     },
     /// The job took longer than allowed.
     #[error("the job did not end within {seconds} s")]
     Deadline {
-        /// How long.
+        /// The time limit.
         seconds: u64,
     },
     /// A client killed the job.
@@ -137,12 +137,12 @@ pub enum JobError {
     /// The output could not be published.
     #[error("the output could not be published: {message}")]
     Publish {
-        /// Why.
+        /// The error message.
         message: String,
     },
 }
 
-/// One try says all where it is certain.
+/// The message prefix with the failure count; empty for a deterministic failure.
 fn how_often(task: TaskId, times: u32, last: &Failure) -> String {
     if matches!(last, Failure::User { certain: true, .. }) {
         return String::new();

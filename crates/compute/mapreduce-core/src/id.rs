@@ -24,7 +24,7 @@ pub struct WorkerId(pub u64);
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
-    /// Input to partitions.
+    /// Turns a split of the input into partitioned pairs.
     Map,
     /// Turns one partition of every map's output into job output.
     Reduce,
@@ -35,7 +35,7 @@ pub enum Stage {
 pub struct TaskId {
     /// Its stage.
     pub stage: Stage,
-    /// Its place in the stage.
+    /// Its index in the stage.
     pub index: u32,
 }
 
@@ -45,7 +45,7 @@ pub struct TaskId {
 pub struct AttemptId {
     /// The epoch of the coordinator that created it.
     pub epoch: Epoch,
-    /// Counted by that coordinator.
+    /// A sequence number within that epoch.
     pub number: u64,
 }
 

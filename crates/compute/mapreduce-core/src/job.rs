@@ -15,13 +15,13 @@ use crate::record::{Batch, Outcome, Record};
 use crate::task::{Audit, Task};
 use crate::worker::Worker;
 
-/// Numbers of extents in one batch of the journal; each is about a hundred bytes.
+/// The limit on extents in one journal batch; each takes about a hundred bytes.
 const BATCH_WEIGHT_MAX: usize = 4_000;
 
-/// Where a job stands.
+/// A job's phase.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Phase {
-    /// The journal doesn't have this coordinator's epoch yet: nothing may be done.
+    /// This coordinator's epoch is not durable yet, so it must not act.
     Opening,
     /// Tasks are executed.
     Running,
@@ -29,7 +29,7 @@ pub(crate) enum Phase {
     Publishing,
     /// The end is being journaled.
     Ending,
-    /// It is over.
+    /// The job has ended.
     Ended(Outcome),
     /// Another coordinator took over: this one must not do anything.
     Fenced,
@@ -72,12 +72,12 @@ pub struct Job {
     pub(crate) reduces: Vec<Task>,
     pub(crate) workers: BTreeMap<WorkerId, Worker>,
     pub(crate) attempts: BTreeMap<AttemptId, Attempt>,
-    /// Attempts of this or earlier epochs that were given up: they never come back.
+    /// Abandoned attempts of this and earlier epochs. They are never revived.
     pub(crate) retired: BTreeMap<AttemptId, TaskId>,
     pub(crate) next_attempt: u64,
-    /// Records that wait for their batch.
+    /// Records queued for the next batch.
     pub(crate) queue: Vec<Record>,
-    /// The batch that is in flight, and its place.
+    /// The batch in flight, and its journal position.
     pub(crate) writing: Option<(u64, Vec<Record>)>,
     pub(crate) next_seq: u64,
     pub(crate) actions: VecDeque<Action>,
@@ -85,13 +85,13 @@ pub struct Job {
     pub(crate) skipped: u32,
     /// Attempts that failed or were lost.
     pub(crate) failures: u64,
-    /// How long winners took, sorted, for each stage.
+    /// The sorted durations of committed attempts, for each stage.
     pub(crate) times: [Vec<Duration>; 2],
     pub(crate) audits: Vec<crate::receipt::AuditNote>,
     pub(crate) ended: Option<Outcome>,
-    /// The journal is being applied: nothing that follows from it is done again.
+    /// Set during journal replay, which suppresses side effects.
     pub(crate) replaying: bool,
-    /// Nothing is given out before this, after a takeover.
+    /// After a takeover, no task is assigned before this time.
     pub(crate) settles_at: Instant,
     /// Workers that registered before the journal was open.
     pub(crate) early: BTreeMap<WorkerId, (u32, Vec<Held>)>,
@@ -156,7 +156,7 @@ impl Job {
         Heard::Yes
     }
 
-    /// Time has passed.
+    /// Handles expired timeouts.
     pub fn on_timeout(&mut self, now: Instant) {
         self.now = now;
         self.step();
@@ -169,7 +169,7 @@ impl Job {
         (!asleep).then(|| self.now.after(self.config.tick))
     }
 
-    /// The batch at `seq` is durable.
+    /// Reports that the batch at `seq` is durable.
     pub fn on_journaled(&mut self, now: Instant, seq: u64) {
         self.now = now;
         let Some((_, records)) = self.writing.take_if(|(writing, _)| *writing == seq) else {
@@ -200,7 +200,7 @@ impl Job {
         }
     }
 
-    /// The output is published.
+    /// Reports the result of publishing the output.
     pub fn on_published(&mut self, now: Instant, result: Result<(), String>) {
         self.now = now;
         if matches!(self.phase, Phase::Publishing) {
@@ -259,7 +259,7 @@ impl Job {
         matches!(self.phase, Phase::Ending | Phase::Ended(_))
     }
 
-    /// Does everything that can be done now.
+    /// Performs all transitions that are possible now.
     pub(crate) fn step(&mut self) {
         if matches!(self.phase, Phase::Running) {
             self.expire_workers();
@@ -278,8 +278,8 @@ impl Job {
         self.write_journal();
     }
 
-    /// Writes what waits, unless a batch is in flight: two at once could become durable in
-    /// the wrong order, or one without the other.
+    /// Journals the queued records, unless a batch is in flight: two concurrent batches could
+    /// become durable out of order, or one without the other.
     fn write_journal(&mut self) {
         if self.writing.is_some() || self.queue.is_empty() || self.is_fenced() {
             return;
@@ -307,7 +307,7 @@ impl Job {
         self.actions.push_back(Action::Journal { seq, batch });
     }
 
-    /// Ends the job as soon as the journal says so.
+    /// Journals the outcome; the job ends once that is durable.
     pub(crate) fn end(&mut self, outcome: Outcome) {
         if self.is_over() || self.is_fenced() || self.replaying {
             return;
@@ -386,13 +386,13 @@ impl Job {
         })
     }
 
-    /// Whether every map's output is there: only then is a reduce told where they are, so that
-    /// each reduce knows a source for every map, and can ask when that one fails.
+    /// Whether every map's output is available. Only then are reduces given the locations, so each
+    /// has a source for every map, which it can report if a fetch fails.
     pub(crate) fn maps_are_readable(&self) -> bool {
         self.maps.iter().all(|task| task.winner.is_some())
     }
 
-    /// Notes that a worker executes an attempt.
+    /// Registers an attempt as running on a worker.
     pub(crate) fn enlist(
         &mut self,
         attempt: AttemptId,
@@ -414,7 +414,7 @@ impl Job {
         });
     }
 
-    /// Forgets a running attempt.
+    /// Unregisters a running attempt.
     pub(crate) fn delist(&mut self, id: AttemptId) -> Option<Attempt> {
         let attempt = self.attempts.remove(&id)?;
         self.task_mut(attempt.task).running.remove(&id);

@@ -38,7 +38,7 @@ pub struct LeaderTimes {
 }
 
 impl LeaderTimes {
-    /// Both times.
+    /// Creates it from the renewal interval and the timeout.
     #[must_use]
     pub const fn new(renew: Duration, patience: Duration) -> Self {
         Self {
@@ -66,7 +66,7 @@ impl LeaderTimes {
     }
 }
 
-/// A question to the store.
+/// A request to the store.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Ask {
     /// Read the key.
@@ -75,17 +75,17 @@ pub enum Ask {
     Write {
         /// The new value.
         term: Term,
-        /// On which condition.
+        /// The expected version.
         expected: Option<u64>,
     },
 }
 
-/// The store's answer.
+/// The store's reply.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Answer {
     /// The result of a read: the key's version and value.
     Found(Option<(u64, Term)>),
-    /// It is written: the key's new version.
+    /// The write succeeded, with the key's new version.
     Written(u64),
     /// The condition didn't hold.
     Conflict,
@@ -104,13 +104,13 @@ pub enum Standing {
     Deposed,
 }
 
-/// The version that the key must have to be taken; none if it must be absent.
+/// The expected version for acquiring the key; `None` if it must be absent.
 #[derive(Clone, Copy, Debug)]
 struct Condition(Option<u64>);
 
 #[derive(Clone, Debug)]
 enum State {
-    /// The version that was seen last, and since when; and the condition on which to take it.
+    /// Standby: the last version seen and since when, and the condition for acquiring the key.
     Waiting {
         seen: Option<(u64, Instant)>,
         take: Option<Condition>,
@@ -118,7 +118,7 @@ enum State {
     Leading {
         version: u64,
         renewed: u64,
-        /// The last write that succeeded was asked for then.
+        /// When the last successful write was sent.
         confirmed: Instant,
         /// The key was written, possibly by an earlier try of this coordinator.
         doubt: bool,
@@ -126,20 +126,20 @@ enum State {
     Deposed,
 }
 
-/// One that would lead.
+/// One candidate's state in the leader election.
 #[derive(Clone, Debug)]
 pub struct Leadership {
     owner: u64,
     address: String,
     times: LeaderTimes,
     state: State,
-    /// When the question that is in flight was asked.
+    /// When the request in flight was sent.
     asked: Option<Instant>,
     ask_at: Instant,
 }
 
 impl Leadership {
-    /// Waits for its turn.
+    /// Creates a candidate in standby.
     #[must_use]
     pub const fn new(owner: u64, address: String, times: LeaderTimes, now: Instant) -> Self {
         Self {

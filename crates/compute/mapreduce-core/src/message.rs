@@ -35,16 +35,16 @@ pub struct Held {
 pub enum HeldState {
     /// It runs, or its report is not acknowledged yet.
     Running,
-    /// Its output.
+    /// It has finished, and the worker holds its output.
     Output,
 }
 
-/// How far an attempt is.
+/// An attempt's progress.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
-    /// 0 to 1.
+    /// The completed fraction, from 0 to 1.
     pub part: f64,
-    /// A map's records that were read, a reduce's that were written.
+    /// Records read by a map, or written by a reduce.
     pub records: u64,
     /// Their bytes.
     pub bytes: u64,
@@ -79,16 +79,16 @@ pub enum FromWorker {
     },
     /// An attempt is done. Repeated until it is acknowledged.
     Finished {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
         /// The attempt's report.
         report: Report,
     },
     /// An attempt failed. Repeated until it is acknowledged.
     Failed {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
-        /// Why.
+        /// The cause.
         failure: Failure,
     },
     /// A reduce cannot fetch a map's output, and waits for another source.
@@ -104,12 +104,12 @@ pub enum FromWorker {
     Draining,
 }
 
-/// Where a map's output is.
+/// The location of a map's output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Source {
     /// The map.
     pub map: u32,
-    /// The winner.
+    /// The committed attempt.
     pub attempt: AttemptId,
     /// The worker that holds the output.
     pub worker: WorkerId,
@@ -117,16 +117,16 @@ pub struct Source {
     pub tally: Tally,
 }
 
-/// An order to execute a task.
+/// The assignment of a task to a worker.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The name of this execution.
+    /// The attempt's id.
     pub attempt: AttemptId,
-    /// What to execute.
+    /// The task.
     pub task: TaskId,
     /// Records of the input to leave out.
     pub skip: Vec<u64>,
-    /// For a reduce: where the maps' outputs are.
+    /// For a reduce: the locations of the maps' outputs.
     pub sources: Vec<Source>,
 }
 
@@ -136,28 +136,28 @@ pub struct Assignment {
 pub enum ToWorker {
     /// The worker is registered, in the message's epoch.
     Welcome,
-    /// Execute this. May be repeated.
+    /// Starts an attempt. May be retransmitted.
     Assign(Assignment),
-    /// Stop this; its files can go.
+    /// Cancels an attempt; its files can be deleted.
     Cancel {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
     },
-    /// The report arrived and this attempt is the task's result: keep what it wrote.
+    /// The attempt is committed as the task's result: keep its output.
     Accepted {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
     },
     /// The attempt's output is not or no longer needed: delete its files.
     Discard {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
     },
     /// A map's output has a new location.
     Moved {
         /// The reduce that reads it.
         attempt: AttemptId,
-        /// Where.
+        /// The new location.
         source: Source,
     },
     /// Nothing that this worker has is needed: a draining worker can leave.
@@ -179,7 +179,7 @@ pub enum Action {
     /// Durably write a batch at this journal position if it is empty, then call
     /// [`Job::on_journaled`](crate::Job::on_journaled). Only one is in flight at a time.
     Journal {
-        /// The place.
+        /// The journal position.
         seq: u64,
         /// The batch.
         batch: Batch,
@@ -189,9 +189,9 @@ pub enum Action {
     Publish(Box<Receipt>),
     /// This reduce attempt will never be committed: delete its file.
     Remove {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
-        /// Of which task.
+        /// Its task.
         task: TaskId,
     },
     /// An event to log.
@@ -204,13 +204,13 @@ pub enum Action {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
-    /// Its result was taken.
+    /// It was committed.
     Won,
-    /// Another's result was taken.
+    /// Another attempt was committed.
     Beaten,
     /// It was an audit.
     Audited {
-        /// Whether it gave the same.
+        /// Whether the digests matched.
         same: bool,
     },
     /// It failed.
@@ -221,17 +221,17 @@ pub enum How {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// A worker is here.
+    /// A worker registered.
     Joined(WorkerId),
     /// A worker was lost.
     Lost(WorkerId),
     /// A worker failed so often that others are preferred.
     Benched(WorkerId),
-    /// An attempt was given to a worker.
+    /// An attempt was assigned to a worker.
     Started {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
-        /// Of which task.
+        /// Its task.
         task: TaskId,
         /// The worker.
         worker: WorkerId,
@@ -240,30 +240,30 @@ pub enum Event {
     },
     /// An attempt has reported, and its slot is free. Its outcome follows.
     Reported {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
     },
     /// An attempt has ended.
     Done {
-        /// Which.
+        /// The attempt.
         attempt: AttemptId,
-        /// Of which task.
+        /// Its task.
         task: TaskId,
         /// The worker that ran it.
         worker: WorkerId,
-        /// How.
+        /// The outcome.
         how: How,
     },
     /// The output of a completed map was lost.
     OutputLost {
-        /// Which.
+        /// The map.
         map: u32,
     },
     /// A bad record is skipped.
     Skipped {
-        /// In which map's input.
+        /// The map whose input has it.
         map: u32,
-        /// Which.
+        /// The record's position.
         record: u64,
     },
 }

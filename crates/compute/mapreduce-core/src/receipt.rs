@@ -26,7 +26,7 @@ pub struct AuditNote {
 /// A task's committed attempt and its report.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct TaskReceipt<D> {
-    /// The winner.
+    /// The committed attempt.
     pub attempt: AttemptId,
     /// The worker that ran it.
     pub worker: WorkerId,
@@ -45,7 +45,7 @@ pub struct Receipt {
     pub maps: Vec<TaskReceipt<MapDone>>,
     /// Each reduce, in order.
     pub reduces: Vec<TaskReceipt<ReduceDone>>,
-    /// Counters of the winners, added up.
+    /// The summed counters of the committed attempts.
     pub counters: BTreeMap<String, i64>,
     /// The determinism audit.
     pub audits: Vec<AuditNote>,

@@ -14,7 +14,7 @@ use crate::id::{AttemptId, Epoch, TaskId, WorkerId};
 pub struct Digest(pub u128);
 
 impl Digest {
-    /// The digest of both together.
+    /// The digest of the union of both multisets.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self(self.0.wrapping_add(other.0))
@@ -50,7 +50,7 @@ pub struct Tally {
     pub records: u64,
     /// The stored size, which comparisons ignore.
     pub bytes: u64,
-    /// Of the records.
+    /// The records' digest.
     pub digest: Digest,
 }
 
@@ -61,7 +61,7 @@ impl Tally {
         self.records == other.records && self.digest == other.digest
     }
 
-    /// Both together.
+    /// The sum of both tallies.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self {
@@ -85,18 +85,18 @@ pub struct MapDone {
     pub extents: Vec<Tally>,
     /// Records that were left out because the job allows it.
     pub skipped: Vec<u64>,
-    /// The user's counters and ours.
+    /// The user's and the engine's counters.
     pub counters: BTreeMap<String, i64>,
 }
 
 /// A reduce's input from one map.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Consumed {
-    /// Which map.
+    /// The map.
     pub map: u32,
-    /// How many records.
+    /// The number of records.
     pub records: u64,
-    /// Which.
+    /// Their digest.
     pub digest: Digest,
 }
 
@@ -109,7 +109,7 @@ pub struct ReduceDone {
     pub file: String,
     /// Its input from each map.
     pub consumed: Vec<Consumed>,
-    /// The user's counters and ours.
+    /// The user's and the engine's counters.
     pub counters: BTreeMap<String, i64>,
 }
 
@@ -123,7 +123,7 @@ pub enum Outcome {
     Failed(JobError),
 }
 
-/// A fact.
+/// A journal record.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Record {
@@ -131,25 +131,25 @@ pub enum Record {
     Opened {
         /// Its epoch.
         epoch: Epoch,
-        /// Drawn at random.
+        /// The coordinator's random id.
         owner: u64,
     },
     /// This attempt is the task's result. The first one in the journal is the commit.
     Committed {
         /// The task.
         task: TaskId,
-        /// The winner.
+        /// The committed attempt.
         attempt: AttemptId,
         /// The worker that ran it.
         worker: WorkerId,
         /// The report.
         done: crate::message::Report,
     },
-    /// The output of a committed map is gone; the next commit takes its place.
+    /// The output of a committed map is lost; the next commit replaces it.
     OutputLost {
         /// The map.
         map: u32,
-        /// The winner until now.
+        /// The attempt whose output is lost.
         attempt: AttemptId,
     },
     /// An attempt failed: it counts against the budgets.
@@ -160,7 +160,7 @@ pub enum Record {
         attempt: AttemptId,
         /// The worker that ran it.
         worker: WorkerId,
-        /// How.
+        /// The cause.
         failure: Failure,
     },
     /// A record of a map's input is left out from now on.
@@ -176,7 +176,8 @@ pub enum Record {
         task: TaskId,
         /// The execution that was compared.
         attempt: AttemptId,
-        /// The worker that ran it: the winner's only if there was no other.
+        /// The worker that ran it. It differs from the committed attempt's unless there was no
+        /// other.
         worker: WorkerId,
         /// Whether the digests were equal.
         same: bool,
@@ -186,12 +187,12 @@ pub enum Record {
         /// The task.
         task: TaskId,
     },
-    /// The end.
+    /// The job has ended.
     Ended(Outcome),
 }
 
 impl Record {
-    /// How large it is, in numbers of extents.
+    /// Its size, in extents.
     pub(crate) fn weight(&self) -> usize {
         match self {
             Self::Committed { done, .. } => match done {

@@ -74,7 +74,7 @@ impl Job {
         job
     }
 
-    /// Those whose maps were committed may come back and still have the output.
+    /// Gives the workers of committed maps time to reconnect, as they may still hold the output.
     fn await_workers(&mut self) {
         let until = self.now.after(self.config.lease);
         for worker in self.workers.values_mut() {
@@ -83,7 +83,7 @@ impl Job {
         }
     }
 
-    /// Lasting state changes here and nowhere else.
+    /// Applies a durable record. This is the only place where persistent state changes.
     pub(crate) fn apply(&mut self, record: Record) {
         match record {
             Record::Opened { epoch, owner } => self.apply_opened(epoch, owner),
@@ -200,7 +200,7 @@ impl Job {
         }
     }
 
-    /// The output of a map is there, unless it is lost already.
+    /// Announces a committed map's output, or marks it lost if its worker already is.
     fn after_map_committed(&mut self, map: u32, worker: WorkerId) {
         if self.workers.get(&worker).is_some_and(|w| !w.may_return()) {
             return self.lose_output(map);
@@ -208,7 +208,7 @@ impl Job {
         self.tell_readers(map);
     }
 
-    /// Tells the reduces that run where a map's output is.
+    /// Sends the location of a map's output to the running reduces.
     pub(crate) fn tell_readers(&mut self, map: u32) {
         let readers: Vec<_> = self
             .attempts
@@ -260,7 +260,7 @@ impl Job {
         }
     }
 
-    /// What a map said, where it is committed.
+    /// A committed map's attempt and report.
     pub(crate) fn map_done(&self, map: u32) -> Option<(&Winner, &crate::record::MapDone)> {
         let winner = self.maps.get(map as usize)?.winner.as_ref()?;
         match &winner.report {

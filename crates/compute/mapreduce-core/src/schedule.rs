@@ -48,7 +48,7 @@ impl Job {
         }
     }
 
-    /// Gives a task to the worker that suits best; false if none has room.
+    /// Assigns a task to the best worker; false if none has a free slot.
     pub(crate) fn assign(
         &mut self,
         task: TaskId,
@@ -71,8 +71,8 @@ impl Job {
         true
     }
 
-    /// The worker for a task: one that isn't benched, on which the task didn't fail, with the
-    /// most room.
+    /// Picks a worker for a task, preferring one that is not benched, has not failed the task, and
+    /// has the most free slots.
     fn room(&self, task: TaskId, extra: u32, not: &[WorkerId]) -> Option<WorkerId> {
         let failed_on = &self.task(task).failed_on;
         self.workers
@@ -92,8 +92,7 @@ impl Job {
             .map(|(_, id)| id)
     }
 
-    /// The order to execute an attempt that is enlisted; none for a reduce while the output
-    /// of a map is lost.
+    /// The assignment of a registered attempt; `None` for a reduce while a map's output is lost.
     fn assignment(&self, id: AttemptId) -> Option<Assignment> {
         let task = self.attempts.get(&id)?.task;
         let sources = match task.stage {
@@ -122,7 +121,7 @@ impl Job {
         })
     }
 
-    /// Fails attempts that hang, and repeats orders that seem lost.
+    /// Fails stalled attempts, and resends unconfirmed assignments.
     pub(crate) fn expire_attempts(&mut self) {
         let (now, config) = (self.now, &self.config);
         let (stall, resend) = (config.stall, config.resend);

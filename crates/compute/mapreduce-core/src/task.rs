@@ -6,7 +6,7 @@ use crate::id::{AttemptId, WorkerId};
 use crate::message::Report;
 use crate::record::{Digest, Tally};
 
-/// The execution whose result was taken.
+/// A task's committed attempt.
 #[derive(Clone, Debug)]
 pub(crate) struct Winner {
     pub(crate) attempt: AttemptId,
@@ -14,25 +14,25 @@ pub(crate) struct Winner {
     pub(crate) report: Report,
 }
 
-/// Whether a task is executed once more to compare.
+/// The state of a task's audit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Audit {
-    /// It wasn't chosen.
+    /// The task was not selected.
     No,
-    /// It was chosen, and failed so often.
+    /// The task was selected; counts the failed audit attempts.
     Wanted { failures: u32 },
     /// The result is being journaled.
     Recording,
-    /// It is done, or was given up.
+    /// The audit is complete or abandoned.
     Settled,
 }
 
-/// What all executions of a task must agree on.
+/// The fingerprint on which all attempts of a task must agree.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Print(Vec<(u64, Digest)>);
 
 impl Print {
-    /// All of it in one number, for messages.
+    /// The combined digest, for messages.
     pub(crate) fn digest(&self) -> Digest {
         let mut sum: u128 = 0;
         for (at, (records, digest)) in self.0.iter().enumerate() {
@@ -58,9 +58,9 @@ impl Report {
 /// A task of the job.
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
-    /// The commit, durable.
+    /// The durably committed attempt.
     pub(crate) winner: Option<Winner>,
-    /// The one before it, whose output was lost.
+    /// The previously committed attempt, whose output was lost.
     pub(crate) lost: Option<Winner>,
     /// This task's records that are being written to the journal.
     pub(crate) in_journal: u32,
@@ -68,17 +68,17 @@ pub(crate) struct Task {
     pub(crate) failed_on: BTreeSet<WorkerId>,
     /// An execution whose commit is being journaled.
     pub(crate) committing: Option<(AttemptId, Print)>,
-    /// What the first commit had, and whose it was. It stays when the output is lost.
+    /// The first commit's attempt and fingerprint. Kept when the output is lost.
     pub(crate) print: Option<(AttemptId, Print)>,
-    /// Executions that run.
+    /// The running attempts.
     pub(crate) running: BTreeSet<AttemptId>,
     pub(crate) user_failures: u32,
     pub(crate) failures: u32,
     pub(crate) losses: u32,
     pub(crate) output_losses: u32,
-    /// The journal is about to say that the output is lost.
+    /// The loss of the output is being journaled.
     pub(crate) losing: bool,
-    /// Complaints about the present winner.
+    /// Fetch failures reported for the committed attempt.
     pub(crate) fetch_failures: u32,
     pub(crate) skip: BTreeSet<u64>,
     pub(crate) record_failures: BTreeMap<u64, u32>,
@@ -112,18 +112,18 @@ impl Task {
         self.winner.is_some() || self.committing.is_some()
     }
 
-    /// Whether its result is durable, there, and compared if it was to be.
+    /// Whether its result is durable, available, and audited if it was selected.
     pub(crate) const fn is_settled(&self) -> bool {
         self.winner.is_some() && !matches!(self.audit, Audit::Wanted { .. } | Audit::Recording)
     }
 
-    /// Whether a worker should execute it.
+    /// Whether it needs to be scheduled.
     pub(crate) fn is_idle(&self) -> bool {
         !self.has_result() && self.running.is_empty() && self.in_journal == 0
     }
 
-    /// What a map wrote for a reduce, also if it is lost by now: a second execution wrote, or
-    /// will write, the same.
+    /// The tally of a map's output for one partition, even if that output is lost: a rerun produces
+    /// the same.
     pub(crate) fn written(&self, partition: u32) -> Option<Tally> {
         let winner = self.winner.as_ref().or(self.lost.as_ref())?;
         match &winner.report {

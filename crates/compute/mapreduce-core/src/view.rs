@@ -16,9 +16,9 @@ use crate::worker::Reach;
 pub struct StageView {
     /// Tasks.
     pub total: u32,
-    /// Tasks whose result is taken.
+    /// Committed tasks.
     pub done: u32,
-    /// Executions that run.
+    /// Running attempts.
     pub running: u32,
     /// Progress in tasks, including fractions of the running ones.
     pub progress: f64,
@@ -28,10 +28,10 @@ pub struct StageView {
     pub bytes: u64,
 }
 
-/// An execution that runs.
+/// A running attempt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AttemptView {
-    /// Its name.
+    /// Its id.
     pub attempt: AttemptId,
     /// Its task.
     pub task: TaskId,
@@ -39,22 +39,22 @@ pub struct AttemptView {
     pub worker: WorkerId,
     /// The attempt's purpose.
     pub purpose: Purpose,
-    /// How far it is.
+    /// Its progress.
     pub progress: Progress,
-    /// Since when.
+    /// The time since its start.
     pub age: Duration,
 }
 
 /// A worker.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct WorkerView {
-    /// Which.
+    /// Its id.
     pub worker: WorkerId,
     /// `connected`, `awaited`, `draining`, `benched` or `lost`.
     pub state: String,
-    /// How many attempts it executes at once.
+    /// The number of attempts that it can run concurrently.
     pub slots: u32,
-    /// How many it does.
+    /// The number of running attempts.
     pub running: u32,
 }
 
@@ -71,7 +71,7 @@ pub struct View {
     pub reduces: StageView,
     /// All running attempts.
     pub attempts: Vec<AttemptView>,
-    /// All workers that were ever there.
+    /// All workers, including lost ones.
     pub workers: Vec<WorkerView>,
     /// Executions that failed or were lost.
     pub failures: u64,

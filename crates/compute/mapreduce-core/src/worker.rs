@@ -11,12 +11,12 @@ use crate::id::{AttemptId, WorkerId};
 use crate::job::Job;
 use crate::message::{Action, Event, FromWorker, Held, HeldState, Progress, ToWorker};
 
-/// Whether a worker can be reached.
+/// A worker's connection state.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Reach {
-    /// It was heard of then.
+    /// Connected, with the time of its last message.
     Connected { heard: Instant },
-    /// Its connection broke, or the coordinator is new: it may come back until then.
+    /// Disconnected, or not seen since a takeover; it may reconnect until this deadline.
     Awaited { until: Instant },
     /// It is lost.
     Lost,
@@ -54,12 +54,12 @@ impl Worker {
         matches!(self.reach, Reach::Connected { .. })
     }
 
-    /// Whether anything can come of it: one that leaves takes no new work.
+    /// Whether it can contribute: it is connected, and not draining unless it still runs attempts.
     pub(crate) fn is_of_use(&self) -> bool {
         self.is_connected() && (!self.draining || !self.running.is_empty())
     }
 
-    /// Whether it may hold what it held.
+    /// Whether it is not lost, and so may still hold its attempts and outputs.
     pub(crate) const fn may_return(&self) -> bool {
         !matches!(self.reach, Reach::Lost)
     }
@@ -152,7 +152,7 @@ impl Job {
         }
     }
 
-    /// Looks at one attempt that a registering worker has.
+    /// Reconciles one attempt that a registering worker reports.
     fn adopt(&mut self, id: WorkerId, held: &Held) {
         let Held {
             attempt,
@@ -212,7 +212,7 @@ impl Job {
         }
     }
 
-    /// Declares those lost that were silent for too long.
+    /// Declares workers lost whose lease or grace period has expired.
     pub(crate) fn expire_workers(&mut self) {
         let (now, lease) = (self.now, self.config.lease);
         let due = |worker: &Worker| match worker.reach {
@@ -253,7 +253,7 @@ impl Job {
         }
     }
 
-    /// Lets a draining worker go once nothing that it has is needed.
+    /// Releases a draining worker once nothing that it holds is needed.
     pub(crate) fn release_drained(&mut self) {
         let outputs_needed = !self.outputs_are_consumed();
         let holds = |id: WorkerId| {
@@ -283,7 +283,7 @@ impl Job {
         }
     }
 
-    /// Learns how fast a worker is from an attempt that took `took`.
+    /// Updates a worker's speed estimate with an attempt's duration.
     pub(crate) fn rate(&mut self, id: WorkerId, stage: crate::id::Stage, took: Duration) {
         let Some(typical) = self.typical(stage).filter(|t| !t.is_zero()) else {
             return;
@@ -299,7 +299,7 @@ impl Job {
         found.is_some_and(|w| matches!(w.reach, Reach::Awaited { .. }))
     }
 
-    /// Whether every reduce is committed and compared: then no map's output is read again.
+    /// Whether every reduce is committed and audited, so that no map output will be read again.
     pub(crate) fn outputs_are_consumed(&self) -> bool {
         self.reduces.iter().all(crate::task::Task::is_settled)
             && self.maps.iter().all(|task| !Self::audits_open(task))

@@ -22,10 +22,10 @@ mod words;
 
 pub(crate) use words::{WordTable, Words};
 
-/// Makes a job of its arguments.
+/// Creates a job from its arguments.
 type Factory = fn(&Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>;
 
-/// By name: what it does, the arguments that it takes, how it is made.
+/// Each job's name, accepted arguments and factory.
 const JOBS: &[(&str, &[&str], Factory)] = &[
     (
         "convert",
@@ -93,7 +93,7 @@ impl Arguments<'_> {
     }
 }
 
-/// Counts travel as 8 bytes, little-endian.
+/// Decodes a count: 8 bytes, little-endian.
 fn count_of(value: &[u8]) -> Result<u64, UserError> {
     let bytes = value
         .try_into()

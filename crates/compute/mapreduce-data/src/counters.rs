@@ -29,7 +29,7 @@ impl Counters {
         *value = value.saturating_add(amount);
     }
 
-    /// Adds all of another's.
+    /// Adds all counters of `other`.
     pub fn merge(&mut self, other: &Self) {
         for (key, amount) in &other.values {
             let value = self.values.entry(key.clone()).or_default();
@@ -43,7 +43,7 @@ impl Counters {
         self.values.get(name).copied()
     }
 
-    /// All of them by name.
+    /// Iterates over the counters, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i64)> {
         self.values
             .iter()

@@ -1,7 +1,7 @@
-//! Digests: of a multiset of records, and of a stream of bytes.
+//! Digests of a multiset of records, and of a stream of bytes.
 //!
-//! Both are built on XXH3 with 128 bits, which is fixed by its specification, so that digests from
-//! different builds can be compared. It finds accidents (lost, repeated, altered records), not
+//! Both are built on 128-bit XXH3, which is fixed by its specification, so that digests from
+//! different builds can be compared. They detect accidents (lost, repeated or altered records), not
 //! forgeries.
 
 use core::fmt;
@@ -9,18 +9,17 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128_with_seed};
 
-/// The sum, modulo 2^128, of the hashes of records: it does not depend on their order, and a
-/// record that is there twice counts twice.
+/// An order-independent digest: the sum of the records' hashes, modulo 2^128. Duplicates count.
 ///
 /// Written as 32 hexadecimal digits.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Digest(u128);
 
 impl Digest {
-    /// Of no records.
+    /// The digest of no records.
     pub const EMPTY: Self = Self(0);
 
-    /// Of one record.
+    /// The digest of one record.
     #[must_use]
     pub fn of(key: &[u8], value: &[u8]) -> Self {
         let mut joined = Vec::with_capacity(key.len() + value.len());
@@ -36,7 +35,7 @@ impl Digest {
         Self(xxh3_128_with_seed(record, key_len as u64))
     }
 
-    /// With the records of another.
+    /// The digest of the union of both multisets.
     #[inline]
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
@@ -127,7 +126,7 @@ impl fmt::Debug for StreamDigest {
 }
 
 impl StreamDigest {
-    /// Of no bytes.
+    /// The digest of an empty stream.
     #[must_use]
     pub fn new() -> Self {
         Self {

@@ -11,27 +11,27 @@ use crate::storage::StorageError;
 /// The inputs can't be planned or read.
 #[derive(Debug, Error)]
 pub enum InputError {
-    /// A path or pattern names nothing.
+    /// A path or pattern matches nothing.
     #[error("the input {location} matches no file: check the path or the pattern")]
     Missing {
-        /// As it was given.
+        /// The path or pattern, as given.
         location: String,
     },
-    /// It names something that can't be read.
+    /// A file or object cannot be read.
     #[error("cannot read {location}")]
     Io {
-        /// Which file or object.
+        /// The file or object.
         location: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// It isn't in the format that was named.
+    /// The data is not in the expected format.
     #[error("{location} at byte {offset}: {reason}")]
     Malformed {
-        /// Which file or object.
+        /// The file or object.
         location: String,
-        /// Where, counted in decompressed bytes.
+        /// The offset, in decompressed bytes.
         offset: u64,
         /// The error message.
         reason: String,
@@ -39,9 +39,9 @@ pub enum InputError {
     /// A record is longer than [`crate::limits::RECORD_BYTES_MAX`].
     #[error("{location} at byte {offset}: a record is longer than {limit} bytes")]
     RecordTooLong {
-        /// Which file or object.
+        /// The file or object.
         location: String,
-        /// Where it starts.
+        /// The record's offset.
         offset: u64,
         /// The limit.
         limit: usize,
@@ -49,7 +49,7 @@ pub enum InputError {
     /// This build or this format does not support the operation.
     #[error("{location}: {reason}")]
     Unsupported {
-        /// Which input.
+        /// The input.
         location: String,
         /// The unsupported operation, and an alternative.
         reason: String,
@@ -121,7 +121,7 @@ pub enum UserError {
     Start {
         /// The command line.
         command: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -135,7 +135,7 @@ pub enum UserError {
         /// The tail of its standard error.
         stderr: String,
     },
-    /// The engine stopped the function; it has the reason itself.
+    /// The engine stopped the function, and has recorded the cause.
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }
@@ -157,7 +157,7 @@ pub struct Stopped;
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error("a run of the shuffle is corrupt at byte {offset}: {reason}")]
 pub struct CorruptError {
-    /// Where, counted from the start of the extent.
+    /// The offset within the extent.
     pub offset: u64,
     /// The error message.
     pub reason: String,
@@ -185,7 +185,7 @@ pub enum SourceError {
 /// Why a task failed.
 #[derive(Debug, Error)]
 pub enum TaskError {
-    /// The input can't be read. Trying elsewhere helps only if it is local there.
+    /// The input cannot be read. A retry elsewhere helps only if the input is local there.
     #[error(transparent)]
     Input(#[from] InputError),
     /// The user's code failed.
@@ -194,27 +194,27 @@ pub enum TaskError {
         /// The position of the failing record in its split's decompressed bytes, if known: see
         /// [`crate::Record::position`] and [`crate::MapTask::skip`].
         record: Option<u64>,
-        /// How.
+        /// The cause.
         #[source]
         source: UserError,
     },
     /// A local file can't be written or read.
     #[error("cannot {action} {}", path.display())]
     Disk {
-        /// Which file.
+        /// The file.
         path: PathBuf,
         /// The failed operation.
         action: &'static str,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
     /// A spilled run is corrupt.
     #[error("{}", path.display())]
     Corrupt {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// Where and how.
+        /// The cause.
         #[source]
         source: CorruptError,
     },
@@ -223,16 +223,16 @@ pub enum TaskError {
     Source {
         /// The map task.
         map_task: u32,
-        /// Why.
+        /// The cause.
         #[source]
         source: SourceError,
     },
     /// A size limit is exceeded.
     #[error("{what} has {size} bytes, and the limit is {limit}")]
     Limit {
-        /// What is too large.
+        /// The object that is too large.
         what: &'static str,
-        /// How large it is.
+        /// Its size.
         size: u64,
         /// The limit.
         limit: u64,
@@ -300,9 +300,9 @@ pub enum SpecError {
     /// An argument is missing, unknown or invalid.
     #[error("its argument `{argument}`: {reason}")]
     Argument {
-        /// Which job.
+        /// The job.
         job: String,
-        /// Which argument.
+        /// The argument.
         argument: String,
         /// The error message.
         reason: String,
@@ -320,7 +320,7 @@ pub enum SpecError {
     Task(String),
 }
 
-/// What a program that failed said, if it said anything.
+/// Formats a failed program's standard error for the message, unless it is empty.
 fn last_words(stderr: &str) -> String {
     match stderr.trim_end() {
         "" => " and said nothing on its standard error".to_owned(),

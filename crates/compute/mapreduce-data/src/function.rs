@@ -278,7 +278,7 @@ pub struct InputPlan<'a> {
 }
 
 impl InputPlan<'_> {
-    /// The splits for a job that reads lines: without headers, if the user said that there are any.
+    /// The splits for a job that reads lines, without headers if the user has declared any.
     ///
     /// # Errors
     ///
@@ -337,13 +337,12 @@ pub trait Job: Debug + Send + Sync {
         None
     }
 
-    /// A combiner that takes a sorted run as a reducer does: its output lines, `key`, tab, `value`,
-    /// are pairs again and must be of the same partition. Only where there is no
-    /// [`Job::combiner`].
+    /// A reducer-style combiner, used only if there is no [`Job::combiner`]. It reads a sorted run,
+    /// and its output lines (`key`, tab, `value`) are pairs that must stay in the same partition.
     ///
     /// # Errors
     ///
-    /// When it can't be made.
+    /// When it can't be created.
     fn run_combiner(&self, context: &TaskContext) -> Result<Option<Box<dyn Reducer>>, UserError> {
         let _ = context;
         Ok(None)

@@ -55,7 +55,7 @@ fn write(pairs: &[(Vec<u8>, Vec<u8>)], compression: ShuffleCompression) -> Vec<u
     writer.finish().expect("memory takes everything")
 }
 
-/// Good extents.
+/// Seed inputs: valid extents.
 #[must_use]
 pub fn extent_samples() -> Vec<Vec<u8>> {
     let few = [("a", "1"), ("a", "2"), ("b", "")];
@@ -143,7 +143,7 @@ pub fn streaming_samples() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// Unpacked bytes that a fuzzer waits for: small files can unpack to large ones.
+/// The limit on decompressed bytes per input: small files can expand to large ones.
 const UNPACKED_BYTES_MAX: u64 = 1 << 20;
 
 fn split(format: Format, start: u64, len: u64, file_len: u64) -> Split {
@@ -159,7 +159,7 @@ fn split(format: Format, start: u64, len: u64, file_len: u64) -> Split {
     }
 }
 
-/// The split of a text, from its first byte or the one before.
+/// Opens a reader for a split of `text`, at the byte before the split if there is one.
 fn reader(text: &[u8], split: &Split) -> Option<Reader> {
     let start = split.start.saturating_sub(1);
     let from = usize::try_from(start).expect("it is within the text");
@@ -170,7 +170,7 @@ fn reader(text: &[u8], split: &Split) -> Option<Reader> {
     Some(Reader::over(source, split, start))
 }
 
-/// Positions and bytes of the records of a split of `text`; none if it is no text.
+/// The positions and bytes of the records in a split of `text`; `None` if it is not text.
 fn records(text: &[u8], split: &Split) -> Option<Vec<(u64, Vec<u8>)>> {
     let mut reader = reader(text, split)?;
     let mut found = Vec::new();
@@ -186,7 +186,7 @@ fn records(text: &[u8], split: &Split) -> Option<Vec<(u64, Vec<u8>)>> {
     Some(found)
 }
 
-/// Records that a fuzzer waits for.
+/// The limit on records per input.
 const RECORDS_MAX: usize = 1 << 20;
 
 /// Checks that a file yields the same records however it is split, and that a compressed one is
@@ -299,14 +299,14 @@ pub fn input_samples() -> Vec<Vec<u8>> {
     samples
 }
 
-/// A Parquet file is refused, or its rows can be read to their end: as lines, and as numbers if it
+/// Checks that a Parquet file is rejected or can be read to its end: as lines, and as numbers if it
 /// holds numbers.
 #[cfg(feature = "parquet")]
 pub fn parquet(bytes: &[u8]) {
     crate::input::fuzz_parquet(bytes);
 }
 
-/// Good Parquet files.
+/// Seed inputs: valid Parquet files.
 #[cfg(feature = "parquet")]
 #[must_use]
 pub fn parquet_samples() -> Vec<Vec<u8>> {

@@ -7,14 +7,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::error::UserError;
 
-/// Calls user code. What it shares with the engine is thrown away after a panic, with the task.
+/// Calls user code and catches panics. After one, any shared state is discarded with the task.
 pub(crate) fn call<T>(user: impl FnOnce() -> Result<T, UserError>) -> Result<T, UserError> {
     catch_unwind(AssertUnwindSafe(user))
         .unwrap_or_else(|payload| Err(UserError::Panicked(text_of(&*payload))))
 }
 
-/// Calls a library that panics at some files. Its panic is an error's text, and nothing else is said
-/// about it.
+/// Calls a library that panics on some files. The panic message becomes the error, and is not
+/// printed.
 #[cfg(feature = "parquet")]
 pub(crate) fn quietly<T>(call: impl FnOnce() -> T) -> Result<T, String> {
     thread_local! {

@@ -40,7 +40,7 @@ pub(crate) use parquet::{
 use crate::error::UserError;
 use crate::split::Format;
 
-/// Whether a record is what its format says.
+/// Checks that a record is valid in its format.
 #[inline]
 pub(crate) fn check_record(format: &Format, bytes: &[u8]) -> Result<(), UserError> {
     if *format == Format::JsonLines {

@@ -24,17 +24,17 @@ use crate::task::{
 /// How a job is run in this process.
 #[derive(Clone, Debug)]
 pub struct LocalOptions {
-    /// How many output files there are.
+    /// The number of output files.
     pub partitions: u32,
-    /// How many tasks run at once.
+    /// The number of concurrent tasks.
     pub threads: usize,
-    /// The memory of each of them.
+    /// The memory limit of each task.
     pub memory_bytes: u64,
     /// The directory for temporary files; removed at the end.
     pub scratch: PathBuf,
-    /// Where the `mr-out-*` files go.
+    /// The directory for the `mr-out-*` files.
     pub output: PathBuf,
-    /// How they are written.
+    /// The output options.
     pub options: OutputOptions,
     /// Whether runs are compressed.
     pub compression: ShuffleCompression,

@@ -85,7 +85,7 @@ pub(crate) fn run(
     })
 }
 
-/// Gives the records of all splits to the job's functions.
+/// Feeds the records of all splits to the job's mappers.
 fn read_all(
     task: &MapTask,
     splits: &[&Split],
@@ -126,7 +126,7 @@ fn read_all(
     Ok(())
 }
 
-/// Says how files were read that aren't plain text.
+/// Reports the reader's notes, for files that are not plain text, as counters.
 fn count_notes(split: &Split, reader: &Reader, out: &mut dyn Emit) {
     if split.start == 0 && split.len > 0 && matches!(split.format, Format::Csv(csv) if csv.header) {
         out.count("input", "files whose first row is a header", 1);
@@ -136,7 +136,7 @@ fn count_notes(split: &Split, reader: &Reader, out: &mut dyn Emit) {
     }
 }
 
-/// The numbers that map and reduce tasks share.
+/// Validates the parameters that map and reduce tasks share.
 pub(crate) fn check_numbers(partitions: u32, memory_bytes: u64) -> Result<(), TaskError> {
     if partitions == 0 || partitions > limits::PARTITIONS_MAX {
         let text = format!(
@@ -155,15 +155,15 @@ pub(crate) fn check_numbers(partitions: u32, memory_bytes: u64) -> Result<(), Ta
     Ok(())
 }
 
-/// What is known of the input so far.
+/// The progress through the input.
 #[derive(Default)]
 struct State {
     records: u64,
     bytes: u64,
     skipped: Vec<u64>,
-    /// Of the record that the user's code has.
+    /// The position of the record that user code is processing.
     position: Option<u64>,
-    /// Of the splits that were read to their ends.
+    /// The digests of the completed splits.
     digests: Vec<Digest>,
 }
 

@@ -103,7 +103,7 @@ fn reduce_groups(
     })
 }
 
-/// A part failed: whose fault is it?
+/// Attributes a part's read error to its source or to the local disk.
 fn failed_part(part: &Part, error: RunError) -> TaskError {
     match part {
         Part::Fetched { map_task, .. } | Part::InPlace { map_task, .. } => TaskError::Source {
@@ -117,14 +117,14 @@ fn failed_part(part: &Part, error: RunError) -> TaskError {
     }
 }
 
-/// How many pairs pass between two looks at the cancellation.
+/// The number of pairs between two checks for cancellation.
 const PAIRS_UNCHECKED: u64 = 4_096;
 
 /// The merged pairs, key by key.
 struct Groups<'a> {
     merge: Merge,
     parts: &'a [Part],
-    /// The first eight bytes of the key that the reducer has.
+    /// The first eight bytes of the current key.
     head: u64,
     /// The pair at the front of `merge` was handed out, or there is none yet.
     taken: bool,
@@ -136,7 +136,7 @@ struct Groups<'a> {
 }
 
 impl Groups<'_> {
-    /// Goes to the next key; false after the last.
+    /// Advances to the next key; false after the last.
     fn next_key(&mut self, key: &mut Vec<u8>) -> Result<bool, Stopped> {
         let Some(cursor) = self.merge.peek() else {
             return Ok(false);
@@ -178,7 +178,7 @@ impl Group<'_, '_> {
         self.groups.merge.at_key(self.key, self.groups.head)
     }
 
-    /// Leaves the values behind that the reducer did not want.
+    /// Skips the values that the reducer did not read.
     fn skip_rest(&mut self) -> Result<(), Stopped> {
         if !self.groups.taken && self.has_next() {
             self.groups.taken = true;

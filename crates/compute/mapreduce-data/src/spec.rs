@@ -20,7 +20,7 @@ pub type Args = BTreeMap<String, String>;
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FunctionSpec {
-    /// One of the jobs that every build has.
+    /// A built-in job.
     Builtin {
         /// Its name, such as `wordcount`.
         name: String,
@@ -32,7 +32,7 @@ pub enum FunctionSpec {
     Streaming(StreamingSpec),
     /// Rust code that this binary has registered.
     Native {
-        /// Under which name.
+        /// Its registered name.
         name: String,
         /// Its arguments.
         #[serde(default)]
@@ -74,7 +74,7 @@ impl fmt::Debug for Registry {
 }
 
 impl Registry {
-    /// With no native jobs.
+    /// An empty registry.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -120,7 +120,7 @@ impl FunctionSpec {
         }
     }
 
-    /// A short name for people.
+    /// A short display name.
     #[must_use]
     pub fn label(&self) -> String {
         match self {

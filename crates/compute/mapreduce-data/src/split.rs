@@ -20,16 +20,16 @@ pub struct Split {
     pub len: u64,
     /// The length of the whole file or object when the split was planned.
     pub file_len: u64,
-    /// How records are found.
+    /// The record format.
     pub format: Format,
     /// The compression that the file's name implies.
     pub compression: Compression,
-    /// How the text is written.
+    /// The text encoding.
     #[serde(default, skip_serializing_if = "Encoding::is_bytes")]
     pub encoding: Encoding,
 }
 
-/// How records are found in bytes.
+/// A record format.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Format {
@@ -48,9 +48,9 @@ pub enum Format {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(from = "WrittenCsv", into = "WrittenCsv")]
 pub struct CsvOptions {
-    /// Between fields.
+    /// The field delimiter.
     pub delimiter: u8,
-    /// The first line names the columns and is no record.
+    /// Whether the first line is a header rather than a record.
     pub header: bool,
     /// Quoted fields may contain line feeds.
     pub multiline: bool,
@@ -66,13 +66,13 @@ impl Default for CsvOptions {
     }
 }
 
-/// How CSV is read, as jobs keep it.
+/// The serialized form of the CSV options.
 #[derive(Deserialize, Serialize)]
 struct WrittenCsv {
     delimiter: u8,
     header: bool,
-    /// Releases that know only this field lose lines behind a lone quote (`5" pipe`) if it is set. So
-    /// it is read and never set, and such a worker reads line by line.
+    /// Read but never written: releases that know only this field lose the lines after a lone quote
+    /// (`5" pipe`) if it is set. Without it, such a worker reads line by line.
     multiline: bool,
     #[serde(default)]
     quoted_ends: bool,
@@ -102,13 +102,14 @@ impl From<CsvOptions> for WrittenCsv {
 /// How inputs are found and split.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct InputOptions {
-    /// The format of all of them; `None` goes by the name (`.csv`, `.jsonl`, `.parquet`, else text).
+    /// The format of all inputs; `None` infers it from the name (`.csv`, `.jsonl`, `.parquet`, else
+    /// text).
     pub format: Option<Format>,
     /// The target size of a split. An unsplittable file is one split.
     pub split_bytes: u64,
-    /// How many splits there should be at least, as far as the data allows (one for each slot, say).
+    /// The minimum number of splits, as far as the data allows; typically one per slot.
     pub splits_min: usize,
-    /// How their text is written.
+    /// The text encoding.
     #[serde(default, skip_serializing_if = "Encoding::is_bytes")]
     pub encoding: Encoding,
 }

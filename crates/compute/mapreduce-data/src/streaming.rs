@@ -1,11 +1,11 @@
-//! Programs that speak Hadoop Streaming's protocol.
+//! Runs programs that speak Hadoop Streaming's protocol.
 //!
 //! A mapper reads records as lines and writes lines of `key`, tab, `value`; a line without a tab is
-//! a key with an empty value. A reducer reads such lines sorted by key and writes lines that are
-//! the output as they are. On standard error, `reporter:counter:GROUP,NAME,AMOUNT` adds to a
-//! counter and `reporter:status:TEXT` sets the status; the rest is kept for error messages. A
-//! program that does not end with 0 fails the task. One that stops reading its input but ends with
-//! 0 is fine, as in a shell pipeline.
+//! a key with an empty value. A reducer reads such lines sorted by key, and its lines are the
+//! output verbatim. On standard error, `reporter:counter:GROUP,NAME,AMOUNT` adds to a counter and
+//! `reporter:status:TEXT` sets the status; the rest is kept for error messages. A nonzero exit
+//! status fails the task. A program may stop reading its input and exit with 0, as in a shell
+//! pipeline.
 //!
 //! The programs see `mapreduce_task_partition`, `mapreduce_job_reduces` and, in a map task,
 //! `mapreduce_map_input_file` and `mapreduce_map_input_columns` (the header line, if it is known)
@@ -40,7 +40,7 @@ use crate::streaming::counting::Counting;
 use crate::streaming::input::{Feed, Input};
 use crate::streaming::program::Program;
 
-/// So much input is gathered before the program gets it.
+/// The bytes of input that are buffered before they are written to the program.
 const BATCH_BYTES: usize = 64 << 10;
 
 /// A longer header is not put in the environment. Linux limits one variable to 128 KiB.
@@ -85,7 +85,7 @@ pub(crate) fn map_tasks(args: &Args) -> Result<Option<u32>, SpecError> {
         .map_err(|error| SpecError::Task(format!("{}: {error}", settings::MAP_ONLY)))
 }
 
-/// A line's key and value: what stands before the first tab and after it.
+/// Splits a line into key and value at its first tab.
 pub(crate) fn split_pair(line: &[u8]) -> (&[u8], &[u8]) {
     match memchr::memchr(b'\t', line) {
         Some(tab) => (&line[..tab], &line[tab + 1..]),
@@ -210,7 +210,7 @@ impl Reducer for Identity {
     }
 }
 
-/// A program, started when the first input is there for it.
+/// A program that is started on its first input.
 struct Pipe {
     command: Vec<String>,
     env: BTreeMap<String, String>,
@@ -245,7 +245,7 @@ impl Pipe {
         Ok(self.program.as_mut().expect("it was just started"))
     }
 
-    /// Appends a line to the program's input, and lets it work when there is enough.
+    /// Appends a line to the program's input, and sends the buffer once it is full.
     fn send(&mut self, parts: &[&[u8]], sink: &mut dyn Sink) -> Result<(), UserError> {
         let program = self.program()?;
         for part in parts {

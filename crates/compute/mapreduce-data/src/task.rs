@@ -22,17 +22,17 @@ pub const MAP_OUTPUT_FILE: &str = "map.run";
 /// One attempt of a map task.
 #[derive(Clone, Debug)]
 pub struct MapTask {
-    /// Its number, from 0: the place of its split in the plan.
+    /// The task's index, which is that of its split in the plan.
     pub task: u32,
     /// Its input.
     pub split: Split,
     /// The job.
     pub job: Arc<dyn Job>,
-    /// Of the job.
+    /// The job's number of partitions.
     pub partitions: u32,
-    /// How much memory it may use for the data it holds.
+    /// The memory limit for its buffered data.
     pub memory_bytes: u64,
-    /// The attempt's own directory; made if it isn't there.
+    /// The attempt's own directory; created if it is missing.
     pub dir: PathBuf,
     /// Positions of records to leave out.
     pub skip: BTreeSet<u64>,
@@ -49,7 +49,7 @@ pub enum ShuffleCompression {
     Auto,
     /// Every block that gets smaller.
     Always,
-    /// None.
+    /// No compression.
     Never,
 }
 
@@ -65,11 +65,11 @@ pub struct MapOutput {
     /// For a task with several splits: [`Digest::mark`] of each, to identify a file that changes
     /// later.
     pub input_marks: Vec<u32>,
-    /// How many records were read.
+    /// The number of records read.
     pub input_records: u64,
-    /// How many bytes they have, decompressed.
+    /// Their decompressed size.
     pub input_bytes: u64,
-    /// How many pairs were emitted, before combining.
+    /// The number of pairs emitted, before combining.
     pub emitted_records: u64,
     /// Runs that were written because memory was full.
     pub spills: u64,
@@ -82,15 +82,15 @@ pub struct MapOutput {
 /// A range of a run file: one map task's output for one partition.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Extent {
-    /// In the file.
+    /// The offset in the file.
     pub offset: u64,
-    /// In bytes of the file.
+    /// The stored length in bytes.
     pub len: u64,
-    /// How many pairs.
+    /// The number of pairs.
     pub records: u64,
-    /// How many bytes their keys and values have.
+    /// The total size of their keys and values.
     pub bytes: u64,
-    /// Of the pairs.
+    /// The digest of the pairs.
     pub digest: Digest,
 }
 
@@ -101,22 +101,22 @@ pub struct ReduceTask {
     pub partition: u32,
     /// The job.
     pub job: Arc<dyn Job>,
-    /// Of the job.
+    /// The job's number of partitions.
     pub partitions: u32,
-    /// How much memory it may use for the data it holds.
+    /// The memory limit for its buffered data.
     pub memory_bytes: u64,
-    /// The attempt's own directory, for runs that do not fit in memory; made if it isn't there.
+    /// The attempt's own directory, for spilled runs; created if it is missing.
     pub dir: PathBuf,
     /// The output file, which only this attempt writes. An existing one is replaced.
     pub output: PathBuf,
-    /// How the result is written.
+    /// The output options.
     pub options: OutputOptions,
 }
 
-/// How a result is written.
+/// The options for a reduce task's output file.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct OutputOptions {
-    /// Between key and value.
+    /// The separator between key and value.
     pub separator: u8,
     /// Whether the result is on disk, not only in the system's cache, when the task returns.
     pub durability: Durability,
@@ -170,7 +170,7 @@ pub enum Located<'a> {
     Fetched(Fetched<'a>),
     /// The reduce task reads it block by block while it merges.
     InFile {
-        /// Which map task.
+        /// The map task.
         map_task: u32,
         /// As the map task reported it.
         extent: Extent,
@@ -211,7 +211,7 @@ impl<'a> Located<'a> {
 
 /// The output of one map task for one partition.
 pub struct Fetched<'a> {
-    /// Which map task.
+    /// The map task.
     pub map_task: u32,
     /// The extent as the map task reported it; the data is verified against it.
     pub extent: Extent,
@@ -223,7 +223,7 @@ pub struct Fetched<'a> {
 pub enum Body<'a> {
     /// The whole extent in memory, which is used without copying.
     Whole(Vec<u8>),
-    /// To be read.
+    /// A reader of the extent.
     Read(Box<dyn Read + 'a>),
 }
 
@@ -248,7 +248,7 @@ impl Debug for Fetched<'_> {
 /// A reduce task's output.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ReduceOutput {
-    /// As the task named it.
+    /// The output file, as the task specified it.
     pub file: PathBuf,
     /// Its length.
     pub bytes: u64,
@@ -256,7 +256,7 @@ pub struct ReduceOutput {
     pub records: u64,
     /// The digest of its lines, as records with an empty value.
     pub digest: Digest,
-    /// How many different keys there were.
+    /// The number of distinct keys.
     pub keys: u64,
     /// Its input, by map task.
     pub consumed: Vec<Consumed>,
@@ -269,13 +269,13 @@ pub struct ReduceOutput {
 /// A reduce task's input from one map task, for comparison with that task's [`Extent`].
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Consumed {
-    /// Which map task.
+    /// The map task.
     pub map_task: u32,
-    /// How many pairs.
+    /// The number of pairs.
     pub records: u64,
-    /// How many bytes their keys and values have.
+    /// The total size of their keys and values.
     pub bytes: u64,
-    /// Of the pairs.
+    /// The digest of the pairs.
     pub digest: Digest,
 }
 

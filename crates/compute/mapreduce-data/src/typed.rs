@@ -212,14 +212,14 @@ impl<T: TypedJob> Pairs<'_, T> {
     }
 }
 
-/// A typed job as the engine sees it.
+/// Adapts a typed job to the engine's byte interface.
 #[derive(Debug)]
 pub struct Typed<T> {
     job: Arc<T>,
 }
 
 impl<T: TypedJob> Typed<T> {
-    /// For a [`crate::Registry`].
+    /// Wraps a job for a [`crate::Registry`].
     #[must_use]
     pub fn job(job: T) -> Arc<dyn Job> {
         Arc::new(Self { job: Arc::new(job) })

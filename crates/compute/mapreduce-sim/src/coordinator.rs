@@ -15,20 +15,20 @@ use crate::message::Message;
 use crate::narration;
 use crate::scenario::{STORE, Scenario};
 
-/// What the store was asked and didn't answer for so long is asked again.
+/// The timeout after which a request to the store is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(700);
 const TICK: Duration = Duration::from_millis(100);
 
-/// A coordinator. Questions to the store are numbered: an answer to an earlier one, or to the
-/// process that ran here before, is no answer.
+/// A coordinator. Requests to the store are numbered, so that replies to earlier requests, or to an
+/// earlier process on this node, are ignored.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     scenario: Scenario,
     owner: u64,
     leadership: Leadership,
-    /// Whether that was made while coordinators were hasty.
+    /// Whether `leadership` was created with the short timeout.
     hasty: bool,
-    /// The question about the leadership that is in flight.
+    /// The leader election request in flight.
     leading: Option<(u64, Instant)>,
     pub(crate) job: Option<Job>,
     pub(crate) outcome: Option<Outcome>,
@@ -142,7 +142,7 @@ impl Coordinator {
         }
     }
 
-    /// The connection of a worker broke, and it was noticed.
+    /// Handles a worker's detected disconnection.
     pub(crate) fn on_disconnected(&mut self, context: &mut Context<'_, Message>, node: NodeId) {
         let gone: Vec<WorkerId> = self
             .nodes
@@ -178,7 +178,7 @@ impl Coordinator {
         self.wakes = tick.min(soon.max(now.after(Duration::from_millis(1))));
     }
 
-    /// Leads, waits for its turn, or begins again as another one.
+    /// Drives the leader election. A deposed coordinator restarts as a new owner.
     fn lead(&mut self, context: &mut Context<'_, Message>) {
         // The faults end at a time of the world; clocks differ.
         let (now, world) = (context.now, context.reference());

@@ -6,7 +6,7 @@ use mapreduce_core::{Consumed, Digest, MapDone, ReduceDone, Tally};
 
 /// Words are numbers.
 pub(crate) type Word = u32;
-/// What a reduce writes: each word and how often it was there.
+/// A reduce's output: the count of each word.
 pub(crate) type Counts = BTreeMap<Word, u64>;
 
 /// The job's input and its quirks.
@@ -17,7 +17,7 @@ pub(crate) struct Input {
     pub(crate) reduces: u32,
     /// Records on which the map fails: the map and the record.
     pub(crate) bad: Vec<(u32, u64)>,
-    /// A map that gives something else each time.
+    /// A nondeterministic map.
     pub(crate) unsteady: Option<u32>,
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn reduce(parts: &BTreeMap<u32, Vec<Word>>, file: String) -> (ReduceD
     (done, counts)
 }
 
-/// What one process would make of it: the counts, and the counters.
+/// The counts and counters of a sequential reference run.
 pub(crate) fn sequential(input: &Input) -> (Counts, BTreeMap<String, i64>) {
     let mut counts = Counts::new();
     let mut words = 0;

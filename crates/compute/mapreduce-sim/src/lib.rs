@@ -1,12 +1,12 @@
-//! The `MapReduce` core in the simulated world.
+//! Deterministic simulation of the `MapReduce` core.
 //!
-//! Two coordinators, a few workers and a store run in [`sim::World`]: messages are lost,
-//! repeated and reordered, processes crash and are paused, disks of map output die with their
-//! workers, coordinators take over from each other while the old one still runs. Whatever
-//! happens, the published result must be the sequential run's, published once, from commits
-//! that were durable, with counters of winners only; and every job must end.
+//! Two coordinators, a few workers and a store run in [`sim::World`]. Messages are lost, duplicated
+//! and reordered, processes crash and pause, map output is lost with its worker, and coordinators
+//! take over while the old one still runs. Under any faults, the published result must equal the
+//! sequential run's, be published once, come from durable commits, and include only the counters of
+//! committed attempts; and every job must end.
 //!
-//! [`run()`] runs one seed. What is drawn from it is in [`Scenario`].
+//! [`run()`] runs one seed. [`Scenario`] holds the parameters derived from it.
 
 mod checks;
 mod coordinator;

@@ -21,12 +21,12 @@ pub(crate) enum Message {
     Order {
         epoch: Epoch,
         body: ToWorker,
-        /// Where workers are.
+        /// The node of each worker.
         nodes: BTreeMap<WorkerId, NodeId>,
     },
-    /// The coordinator with this epoch lives.
+    /// A heartbeat from the coordinator with this epoch.
     Alive(Epoch),
-    /// The worker is unknown there, or was given up.
+    /// The coordinator does not know the worker, or has declared it lost.
     RegisterAgain(Epoch),
     // Worker and worker.
     Fetch {

@@ -1,4 +1,4 @@
-//! One process of any kind, as the world runs it.
+//! A simulated process of any kind.
 
 use sim::replay::View;
 use sim::{Context, DiskError, Process, SyncId};
@@ -11,14 +11,14 @@ use crate::scenario::Scenario;
 use crate::store::Store;
 use crate::worker::Worker;
 
-/// What a process is started with.
+/// A process's start-up parameters.
 #[derive(Clone, Debug)]
 pub(crate) struct Start {
     pub(crate) scenario: Scenario,
     pub(crate) kind: Kind,
 }
 
-/// Which kind of process.
+/// The kind of a process.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Kind {
     Store,

@@ -1,4 +1,4 @@
-//! One run: the world, the faults, the end.
+//! One simulation run: setup, fault injection and final checks.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::narration;
 use crate::node::{Kind, Node, Start};
 use crate::scenario::{COORDINATORS, DEADLINE, FAULTS_END, STORE, Scenario, worker_node};
 
-/// What the harness does at a time.
+/// A scheduled action of the harness.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Task {
     Crash(NodeId),
@@ -245,7 +245,7 @@ fn start(world: &mut World<Node, Task>, scenario: &Scenario, node: NodeId) {
     }
 }
 
-/// A worker follows only who has opened the journal.
+/// Checks that a worker only follows an epoch that has opened the journal.
 fn check_epoch(
     world: &World<Node, Task>,
     node: NodeId,

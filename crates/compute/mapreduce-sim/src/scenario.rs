@@ -9,25 +9,25 @@ use crate::job::{Input, Word};
 
 pub(crate) const STORE: NodeId = NodeId::new(1);
 pub(crate) const COORDINATORS: [NodeId; 2] = [NodeId::new(2), NodeId::new(3)];
-/// After this no more faults.
+/// No faults are injected after this time.
 pub(crate) const FAULTS_END: Duration = Duration::from_secs(60);
-/// By then every job has ended.
+/// The time by which every job must have ended.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(1_800);
 
-/// A process dies, or is paused, for a while.
+/// A temporary crash or pause of a process.
 #[derive(Clone, Copy, Debug)]
 pub struct Crash {
-    /// Which.
+    /// The process.
     pub node: NodeId,
-    /// When.
+    /// The start time.
     pub at: Duration,
-    /// For how long.
+    /// The duration.
     pub down: Duration,
-    /// Stopped like by SIGSTOP, rather than killed.
+    /// Paused, as by SIGSTOP, rather than killed.
     pub paused: bool,
 }
 
-/// Everything that is drawn from a seed.
+/// The parameters derived from a seed.
 #[derive(Clone, Debug)]
 pub struct Scenario {
     /// The seed.
@@ -35,25 +35,25 @@ pub struct Scenario {
     pub(crate) input: Input,
     /// Limits and the planted bug.
     pub config: Config,
-    /// How many workers.
+    /// The number of workers.
     pub workers: u32,
     /// The slots of each worker.
     pub slots: u32,
     /// How much slower than others each worker is.
     pub(crate) slowness: Vec<u32>,
-    /// Executions in a thousand that fail for no reason.
+    /// Spurious attempt failures, per thousand.
     pub(crate) fail_per_mille: u64,
     /// The extents that are corrupted in transit, per thousand.
     pub(crate) alter_per_mille: u64,
-    /// Connections that break are noticed at once, in a thousand.
+    /// Broken connections that are detected immediately, per thousand.
     pub(crate) notice_per_mille: u64,
-    /// The usual time of an execution.
+    /// The typical duration of an attempt.
     pub(crate) task_time: Duration,
-    /// Messages in a thousand that are lost.
+    /// Lost messages, per thousand.
     pub loss_per_mille: u64,
-    /// And that arrive twice.
+    /// Duplicated messages, per thousand.
     pub duplicate_per_mille: u64,
-    /// Whether what one node sends to another arrives in order.
+    /// Whether messages between two nodes arrive in order.
     pub ordered: bool,
     /// Crashes and pauses.
     pub crashes: Vec<Crash>,
@@ -158,7 +158,7 @@ impl Scenario {
         self.hasty && now < Instant::EPOCH.after(FAULTS_END)
     }
 
-    /// How long coordinators wait for one another, at this time.
+    /// The leader election timeouts at this time.
     pub(crate) fn leader_times(&self, now: Instant) -> LeaderTimes {
         let times = if self.is_hasty(now) {
             LeaderTimes::new(Duration::from_millis(200), Duration::from_millis(300))

@@ -14,11 +14,11 @@ use crate::scenario::Scenario;
 #[derive(Debug)]
 pub(crate) struct Store {
     scenario: Scenario,
-    /// The leader's key: its version, what it holds, when that was written.
+    /// The leader key's version, value and write time.
     leader: Option<(u64, Term, Instant)>,
     pub(crate) journal: Vec<Batch>,
     pub(crate) files: BTreeMap<String, Counts>,
-    /// The receipt, and what the winners' files held, when the output came into being.
+    /// The receipt and the contents of the committed files, at the time of publication.
     pub(crate) published: Option<(Epoch, Receipt, Vec<Counts>)>,
     pub(crate) violation: Option<Violation>,
     /// Batches that arrived.
@@ -100,7 +100,7 @@ impl Store {
         }
     }
 
-    /// Only a leader that was silent is replaced.
+    /// Checks that a leader is replaced only after its timeout.
     fn check_takeover_timeout(&mut self, now: Instant, term: &Term) {
         let Some((_, last, at)) = &self.leader else {
             return;
@@ -125,7 +125,7 @@ impl Store {
         opened.any(|known| known == epoch)
     }
 
-    /// Put if absent; the same value again is the same put.
+    /// Put-if-absent; idempotent for the same value.
     fn append(&mut self, seq: u64, batch: Batch) -> bool {
         match self.journal.get(usize::try_from(seq).unwrap_or(usize::MAX)) {
             Some(present) => *present == batch,
@@ -168,7 +168,7 @@ impl Store {
         Ok(())
     }
 
-    /// Every winner that is about to be published is the journal's.
+    /// Checks that every attempt to be published is committed in the journal.
     fn check_durable(&mut self, receipt: &Receipt) {
         let durable = |attempt| {
             self.journal.iter().flat_map(|b| &b.records).any(
@@ -189,7 +189,7 @@ impl Store {
             .get_or_insert_with(|| Violation::new(property, detail));
     }
 
-    /// No task has two results in the journal, unless the first one's output was lost.
+    /// Checks that no task is committed twice, unless the first commit's output was lost.
     pub(crate) fn check_journal(&self) -> Result<(), Violation> {
         let mut winners = BTreeMap::new();
         for record in self.journal.iter().flat_map(|batch| &batch.records) {

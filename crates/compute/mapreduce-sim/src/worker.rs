@@ -20,21 +20,21 @@ use crate::scenario::{COORDINATORS, STORE, Scenario};
 const HEARTBEAT: Duration = Duration::from_millis(300);
 const FETCH_AGAIN: Duration = Duration::from_millis(400);
 const REPORT_AGAIN: Duration = Duration::from_millis(800);
-/// A coordinator that is silent for so long is given up for the other.
+/// After this long without a message from its coordinator, a worker fails over to the other.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// An execution.
+/// A running attempt.
 #[derive(Debug)]
 struct Running {
     task: TaskId,
     skip: Vec<u64>,
     started: Instant,
-    /// When the work is done; reduces begin when they have everything.
+    /// The completion time. A reduce starts once it has all its input.
     ends: Option<Instant>,
     sources: BTreeMap<u32, Source>,
     parts: BTreeMap<u32, Vec<Word>>,
     fetch_at: Instant,
-    /// What is written to the output directory, until that is acknowledged.
+    /// The output being written, until the write is acknowledged.
     writing: Option<(Report, Counts)>,
 }
 
@@ -257,7 +257,7 @@ impl Worker {
         }
     }
 
-    /// The work of an attempt is done.
+    /// Completes an attempt.
     fn finish(&mut self, context: &mut Context<'_, Message>, attempt: AttemptId) {
         let now = context.now;
         let Some(running) = self.running.get_mut(&attempt) else {
@@ -345,7 +345,7 @@ impl Worker {
         self.beat = now;
     }
 
-    /// Asks for what reduces miss, and writes what they have made.
+    /// Fetches the missing input of reduces, and writes their finished output.
     fn fetch(&mut self, context: &mut Context<'_, Message>) {
         let now = context.now;
         let maps = self.scenario.input.splits.len();

@@ -4,9 +4,8 @@
 //! cargo run -p mapreduce --example mr_jobs -- run words --input README.md --output /tmp/words
 //! ```
 //!
-//! Besides counting words and indexing them, the jobs can be made to misbehave in ways that the
-//! tests need: each fault takes a token, a file in a directory, and happens only while there is
-//! one, so that a test knows how often it happened.
+//! Besides counting and indexing words, the jobs can inject faults for the tests. Each fault
+//! consumes a token, a file in a directory, so that a test controls how often it occurs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,15 +26,15 @@ mapreduce::main!(
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Kind {
-    /// How often each word is there.
+    /// A word count.
     Words,
-    /// In which files each word is.
+    /// An inverted index.
     Index,
-    /// Something else each time: for the audit to find.
+    /// A nondeterministic job, for the audit to detect.
     Random,
 }
 
-/// A job and what goes wrong in it.
+/// A job with its injected faults.
 #[derive(Clone, Debug)]
 struct Lab {
     kind: Kind,
@@ -63,7 +62,7 @@ impl Job for Lab {
 }
 
 impl Lab {
-    /// Does what the arguments say, before a task of this stage.
+    /// Injects the faults that the arguments specify, before a task of this stage.
     fn misbehave(&self, stage: &str, context: &TaskContext) -> Result<(), UserError> {
         if let Some(dir) = self.args.get(&format!("{stage}-log")) {
             let name = format!("{}-{}-{}", context.task, std::process::id(), nanos());
@@ -113,7 +112,7 @@ impl Lab {
     }
 }
 
-/// Waits until a second task is here at the same time, and notes that it was.
+/// A rendezvous: waits until a second task runs concurrently, and records that.
 fn meet(dir: &std::path::Path, context: &TaskContext) -> Result<(), UserError> {
     let mine = dir.join(format!("here-{}-{}", std::process::id(), context.task));
     write(&mine)?;

@@ -1,8 +1,7 @@
 //! The command line of the compute engine, for `kontiki mr` and for binaries with jobs in Rust.
 #![expect(clippy::print_stderr, reason = "the command line owns the terminal")]
 
-/// Prints a line. A closed pipe, as `head` leaves it, is not an error: the job goes
-/// on.
+/// Prints a line. A closed pipe, as after `head`, is not an error: the job continues.
 macro_rules! say {
     ($($text:tt)*) => {
         crate::cli::print(format_args!($($text)*))
@@ -38,7 +37,7 @@ pub struct Program {
     pub prefix: Vec<String>,
     /// The log level, as given.
     pub log_level: String,
-    /// Jobs in Rust that this binary has.
+    /// The native jobs of this binary.
     pub registry: Registry,
 }
 
@@ -218,7 +217,7 @@ fn print(line: core::fmt::Arguments<'_>) {
     }
 }
 
-/// A path as every process sees it.
+/// Makes a path absolute, so that every process resolves it alike.
 fn absolute(path: &std::path::Path) -> Result<PathBuf, Error> {
     std::path::absolute(path).context(format!("{} is not a path", path.display()))
 }

@@ -38,7 +38,7 @@ impl Client {
         }
     }
 
-    /// The same, encrypted if there are certificates.
+    /// Enables TLS if there are certificates.
     #[must_use]
     pub fn with_tls(self, tls: Option<Tls>) -> Self {
         let dialer = Dialer(tls);
@@ -163,7 +163,7 @@ impl Client {
         }
     }
 
-    /// Ends a job.
+    /// Kills a job.
     ///
     /// # Errors
     ///
@@ -236,7 +236,7 @@ impl Client {
         }
     }
 
-    /// Connects, and makes sure that it leads.
+    /// Connects to an address, and checks that it is the leader.
     async fn try_address(&self, address: &str) -> Result<CoordinatorClient<Signed>, Unreachable> {
         let channel = self.dialer.to_coordinator(address).await?;
         let mut client = CoordinatorClient::new(channel)
@@ -251,7 +251,7 @@ impl Client {
     }
 }
 
-/// Whether it makes no sense to ask again.
+/// Whether an error is permanent, so that a retry is pointless.
 fn is_refusal(status: &tonic::Status) -> bool {
     matches!(
         status.code(),

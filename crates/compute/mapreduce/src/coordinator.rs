@@ -37,16 +37,16 @@ use crate::wire::v1::coordinator_server::CoordinatorServer;
 use driver::{Driver, End, Input};
 use leader::Leader;
 
-/// How a coordinator runs.
+/// Coordinator configuration.
 #[derive(Clone, Debug)]
 pub struct CoordinatorConfig {
-    /// Where workers and clients connect.
+    /// The listen address for workers and clients.
     pub listen: SocketAddr,
     /// Access control and TLS.
     pub door: ServiceListener,
-    /// Where the state is kept.
+    /// The location of the store.
     pub store: Location,
-    /// Jobs in Rust that this binary has.
+    /// The native jobs of this binary.
     pub registry: Registry,
 }
 
@@ -106,8 +106,8 @@ pub(crate) async fn run_with_http(
     result
 }
 
-/// Where the history of a job is written while its place is an object store. A coordinator that is
-/// started again finds it.
+/// The local directory for the histories of jobs whose output is in an object store. With an
+/// embedded store it survives restarts; with a cluster it is per process.
 fn scratch(store: &Location) -> PathBuf {
     match store {
         Location::Directory(dir) => dir.join("histories"),
@@ -117,10 +117,10 @@ fn scratch(store: &Location) -> PathBuf {
     }
 }
 
-/// Where the services find the loop that leads; nothing while this coordinator stands by.
+/// Publishes the leader's event loop to the services; `None` while this coordinator stands by.
 type Leading = watch::Sender<Option<mpsc::Sender<Input>>>;
 
-/// Opens the store and leads whenever it is this coordinator's turn.
+/// Opens the store, and runs the event loop whenever this coordinator is the leader.
 async fn serve(
     config: CoordinatorConfig,
     local: SocketAddr,
@@ -147,7 +147,7 @@ async fn serve(
     result
 }
 
-/// Takes turns with the other coordinators of a cluster, until the store can't be used.
+/// Takes part in the leader election of a cluster's coordinators, until the store fails.
 async fn share(
     store: &Store,
     registry: &Registry,
@@ -176,7 +176,7 @@ async fn share(
     }
 }
 
-/// Leads with a loop of its own, so that nothing of an earlier epoch can reach it.
+/// Leads with a fresh event loop, so that no input from an earlier epoch can reach it.
 async fn lead(
     store: &Store,
     registry: &Registry,

@@ -1,4 +1,4 @@
-//! Connections to our servers: to coordinators, and to workers that have map output.
+//! Outgoing connections to coordinators, and to workers that hold map output.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::limits;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dialer(pub(crate) Option<Tls>);
 
-/// Why there is no connection.
+/// A connection failure.
 #[derive(Debug)]
 pub(crate) enum Unreachable {
     /// No server answers; a retry may succeed.
@@ -32,7 +32,7 @@ impl Unreachable {
 }
 
 impl Dialer {
-    /// To a coordinator, which may be set up otherwise than this process.
+    /// Connects to a coordinator, whose TLS configuration may differ from this process's.
     pub(crate) async fn to_coordinator(&self, address: &str) -> Result<Signed, Unreachable> {
         // Else this would show only as a call that breaks.
         if self.0.is_none() && probe(address).await == Some(Protocol::Encrypted) {
@@ -43,7 +43,7 @@ impl Dialer {
         self.to(address).await
     }
 
-    /// To a server that is set up as this process is.
+    /// Connects to a server with the same TLS configuration as this process.
     pub(crate) async fn to(&self, address: &str) -> Result<Signed, Unreachable> {
         let endpoint = grpc::endpoint(address)
             .context(format!("{address} is not an address (host:port)"))

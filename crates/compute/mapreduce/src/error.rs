@@ -15,7 +15,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// With a message.
+    /// Creates an error with a message.
     #[must_use]
     pub fn new(message: impl Into<String>) -> Self {
         Self {
@@ -25,14 +25,14 @@ impl Error {
         }
     }
 
-    /// And what can be done.
+    /// Adds a suggested remedy.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// And what caused it.
+    /// Adds the cause.
     #[must_use]
     pub fn because(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.source = Some(source.into());
@@ -105,9 +105,9 @@ impl StdError for Error {
     }
 }
 
-/// Adds what was tried to an error of another kind.
+/// Adds context to an error of another type.
 pub(crate) trait Context<T> {
-    /// The error with a message before it.
+    /// Wraps the error with a message.
     fn context(self, message: impl Into<String>) -> Result<T, Error>;
 }
 

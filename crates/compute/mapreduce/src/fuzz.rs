@@ -72,7 +72,7 @@ pub fn jobs(bytes: &[u8]) {
     drive(config, &journal, said);
 }
 
-/// What can be read is written as what reads the same.
+/// Decodes a value, and checks that it survives a round trip.
 fn read<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let value: T = decode(bytes).ok()?;
     let json = encode(&value).expect("it was read");
@@ -85,7 +85,7 @@ fn read<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     Some(value)
 }
 
-/// A coordinator that is told all this.
+/// Feeds a journal and worker messages to a job.
 fn drive(config: Config, journal: &[Batch], said: Vec<FromWorker>) {
     let mut now = Instant::from_nanos(1);
     let mut job = Job::open(config, PLAN, journal, 9, now);

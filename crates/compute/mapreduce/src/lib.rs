@@ -1,9 +1,9 @@
 //! The compute engine's shell: coordinator, workers, shuffle, client.
 //!
-//! `mapreduce-core` decides, `mapreduce-data` does what happens inside a task, and this crate
-//! brings processes, sockets and files. [`cli`] is the command line of all of it, for the
-//! `kontiki` binary and for binaries of users: [`main!`] makes one that is coordinator, worker
-//! and client at once, with jobs in Rust.
+//! `mapreduce-core` is the job state machine, `mapreduce-data` executes tasks, and this crate adds
+//! processes, sockets and files. [`cli`] is the command line, for the `kontiki` binary and for
+//! users' binaries: [`main!`] builds one with jobs in Rust that is coordinator, worker and client
+//! at once.
 //!
 //! ```text
 //! mapreduce::main!(mapreduce::Registry::new().with("my-job", my_job));

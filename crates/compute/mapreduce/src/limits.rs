@@ -16,11 +16,11 @@ pub const FORMAT_TOGETHER: u32 = 2;
 pub const FORMAT_SETTINGS: u32 = 3;
 /// The format of a list of inputs whose Parquet digests cover only some columns.
 pub const FORMAT_COLUMNS: u32 = 3;
-/// Messages to one worker that may wait; more are dropped, and sent again later.
+/// Capacity of the queue to one worker. Further messages are dropped, and retransmitted later.
 pub const TO_WORKER_MAX: usize = 4_096;
-/// Inputs of the coordinator's loop that may wait.
+/// Capacity of the coordinator's input queue.
 pub const INPUTS_MAX: usize = 4_096;
-/// Results of attempts that may wait in a worker.
+/// Capacity of a worker's queue of attempt results.
 pub const RESULTS_MAX: usize = 1_024;
 /// The largest message between processes: the report of a reduce names every map.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -53,11 +53,11 @@ pub const CONNECT_BACKOFF: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
 /// The interval between status updates to watchers.
 pub const STATUS_EVERY: Duration = Duration::from_millis(100);
-/// Tries of a write to the store whose outcome stays unknown.
+/// Attempts at a store write whose outcome stays unknown.
 pub const STORE_TRIES_MAX: u32 = 20;
 /// Jobs that run concurrently.
 pub const RUNNING_MAX: usize = 8;
-/// Jobs that wait for their turn.
+/// The limit on queued jobs.
 pub const QUEUE_MAX: usize = 1_000;
 /// The interval at which the leading coordinator renews its lease.
 pub const LEADER_RENEW: Duration = Duration::from_secs(1);
@@ -71,9 +71,9 @@ pub const RESTARTS_MAX: u32 = 200;
 pub const COORDINATOR_ERRORS_MAX: u32 = 3;
 /// How long publishing is retried while an object store is unreachable.
 pub const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
-/// Waiting between two tries to publish.
+/// The delay between attempts to publish.
 pub const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
-/// How often the history of a job that runs is sent to an object store.
+/// The interval at which a running job's history is uploaded to an object store.
 pub const HISTORY_EVERY: Duration = Duration::from_secs(5);
 /// The time that an ended job has to upload its history and clean up in an object store.
 pub const LAST_WORDS: Duration = Duration::from_secs(30);

@@ -30,29 +30,29 @@ pub struct JobRequest {
     pub output: String,
     /// Whether existing output may be replaced.
     pub overwrite: bool,
-    /// How many reduce tasks.
+    /// The number of reduce tasks.
     pub reduces: u32,
-    /// How tasks run.
+    /// The task options.
     pub options: TaskOptions,
-    /// Times and budgets.
+    /// Timeouts and failure budgets.
     pub config: Config,
 }
 
-/// How tasks run.
+/// The options of a job's tasks.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct TaskOptions {
     /// Memory for the data of one task.
     pub memory_bytes: u64,
-    /// How results are written.
+    /// The output options.
     pub output: OutputOptions,
     /// Whether the shuffle is compressed.
     pub compression: ShuffleCompression,
 }
 
-/// A job as the coordinator keeps it.
+/// A job as the coordinator stores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JobSpec {
-    /// Of the JSON.
+    /// The version of the JSON format.
     pub format: u32,
     /// Its name in commands.
     pub id: String,
@@ -73,14 +73,14 @@ pub(crate) struct Details {
     pub(crate) maps: u32,
     pub(crate) reduces: u32,
     pub(crate) options: TaskOptions,
-    /// Where the result goes.
+    /// The output location.
     pub(crate) output: String,
     pub(crate) split: Option<Split>,
-    /// Of a map that reads several splits; then there is no `split`, and a worker that doesn't know
-    /// this field refuses.
+    /// The input of a map with several splits. `split` is then absent, so a worker that does not
+    /// know this field refuses the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) together: Option<MapInput>,
-    /// Of workers, by their number in hexadecimal.
+    /// The workers' addresses, by their id in hexadecimal.
     pub(crate) addresses: BTreeMap<String, String>,
 }
 
@@ -88,9 +88,9 @@ pub(crate) struct Details {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// It waits for its turn.
+    /// It is queued.
     Queued,
-    /// It runs.
+    /// It is running.
     Running,
     /// It has ended.
     Ended(Outcome),
@@ -107,9 +107,9 @@ pub struct Summary {
     pub state: State,
     /// The submission time, in milliseconds since 1970.
     pub submitted_ms: u64,
-    /// Where the result is.
+    /// The output location.
     pub output: String,
-    /// Why it failed, in words.
+    /// The error message, if it failed.
     pub error: Option<String>,
 }
 
@@ -122,7 +122,7 @@ pub struct Status {
     pub view: Option<View>,
     /// How long it has run under this coordinator.
     pub elapsed: Duration,
-    /// Of all its inputs.
+    /// The total size of its inputs.
     pub input_bytes: u64,
 }
 
@@ -158,7 +158,7 @@ impl JobSpec {
     }
 }
 
-/// Milliseconds since 1970, for people only.
+/// The Unix time in milliseconds, for display only.
 pub(crate) fn wall_ms() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -173,7 +173,7 @@ pub(crate) fn random() -> u64 {
     RandomState::new().hash_one((std::process::id(), wall_ms()))
 }
 
-/// A name for a job: sorts by time among those of its kind.
+/// A new job id. Ids of one kind sort by time.
 pub(crate) fn new_id(kind: &str) -> String {
     format!("{kind}{:09x}{:03x}", wall_ms() / 1000, random() & 0xfff)
 }

@@ -14,7 +14,7 @@ mod picture;
 
 pub(crate) use live::to_json;
 
-/// More bars than this would be a picture too large to open.
+/// The limit on bars, beyond which the picture would be too large to open.
 const BARS_MAX: usize = 20_000;
 
 struct Bar {
@@ -23,7 +23,7 @@ struct Bar {
     worker: WorkerId,
     purpose: Purpose,
     start: u64,
-    /// When its slot was free again: before its result was durable.
+    /// When its slot became free, which is before its result was durable.
     end: u64,
     reported: bool,
     how: Option<How>,
@@ -82,7 +82,7 @@ fn bars(entries: &[Entry], end: u64) -> Vec<Bar> {
     bars
 }
 
-/// Puts each worker's bars into as few rows as don't overlap.
+/// Packs each worker's bars into as few rows as possible without overlap.
 fn rows(bars: &[Bar]) -> Vec<(WorkerId, Vec<usize>)> {
     let mut by_worker: BTreeMap<WorkerId, Vec<(u64, Vec<usize>)>> = BTreeMap::new();
     for (at, bar) in bars.iter().enumerate() {

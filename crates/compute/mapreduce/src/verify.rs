@@ -95,7 +95,7 @@ enum Found {
     Gone(String),
 }
 
-/// Whether a file has as many bytes as it had; what was added at its end is in no split.
+/// Compares a file's length with the recorded one; appended bytes would be in no split.
 fn compare_len(split: &Split) -> Result<Found, InputError> {
     let location = &split.location;
     Ok(match len_now(location)? {
@@ -108,7 +108,7 @@ fn compare_len(split: &Split) -> Result<Found, InputError> {
     })
 }
 
-/// A file among several of one map. Also gives its digest, if it has what it had.
+/// Compares one of a map's several files. Also returns its digest if it is unchanged.
 fn compare_file(
     split: &Split,
     mark: Option<u32>,
@@ -127,7 +127,7 @@ fn compare_file(
     Ok((Found::Same, Some(digest)))
 }
 
-/// Reads a file or object as the maps did that each had a part of it.
+/// Compares a file or object that several maps read, split by split.
 fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, InputError> {
     for Input { split, read, .. } in maps {
         for split in split.splits() {

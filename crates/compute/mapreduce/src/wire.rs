@@ -1,4 +1,4 @@
-//! Messages between processes: the generated code, and JSON in and out of it.
+//! Messages between processes: the generated protobuf code, and its JSON payloads.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

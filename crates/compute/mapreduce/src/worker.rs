@@ -40,14 +40,14 @@ use crate::wire::v1::shuffle_server::ShuffleServer;
 use address::ShuffleAddress;
 use session::{End, Worker};
 
-/// How a worker runs.
+/// Worker configuration.
 #[derive(Clone, Debug)]
 pub struct WorkerConfig {
     /// The coordinators' addresses; the first that accepts is used.
     pub coordinators: Vec<String>,
-    /// Attempts that are executed at once.
+    /// The number of concurrent attempts.
     pub slots: u32,
-    /// Where other workers fetch from this one.
+    /// The listen address of the shuffle service.
     pub listen: SocketAddr,
     /// Access control, and TLS for this and all other connections.
     pub door: ServiceListener,
@@ -59,7 +59,7 @@ pub struct WorkerConfig {
     pub name: String,
     /// The worker exits after this long without a coordinator.
     pub patience: Duration,
-    /// Jobs in Rust that this binary has.
+    /// The native jobs of this binary.
     pub registry: Registry,
 }
 
@@ -108,7 +108,7 @@ pub(crate) async fn run_with_http(
     result
 }
 
-/// Connects, works, and connects again.
+/// Runs sessions with a coordinator, reconnecting after each.
 async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<(), Error> {
     let mut leave = pin!(leave);
     let mut search = Search {
@@ -150,14 +150,14 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
 
 /// The search for a coordinator that accepts this worker.
 struct Search {
-    /// The address to try first; goes round.
+    /// The address to try first, in round-robin order.
     first: usize,
     since: Instant,
-    /// Why the last one that was reached didn't accept it.
+    /// The last reachable coordinator's reason for refusing.
     trouble: Option<Error>,
 }
 
-/// The next coordinator that can be reached. Whether it leads is its own to say.
+/// Connects to the next reachable coordinator, which may not be the leader.
 async fn connect(
     config: &WorkerConfig,
     search: &mut Search,

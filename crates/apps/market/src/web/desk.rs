@@ -184,7 +184,7 @@ impl Site {
     }
 }
 
-/// The amount due for a seller's part, its payment method and its delivery address.
+/// Renders the amount, the payment status and the delivery details of a seller's part.
 fn payment_and_address(order: &Order, seller: &Party) -> Markup {
     html! {
         p { strong { (order.refundable(seller).to_string()) } " "

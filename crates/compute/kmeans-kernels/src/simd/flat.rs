@@ -1,4 +1,4 @@
-//! A buffer of aligned lines, seen as floats.
+//! Views a buffer of aligned cache lines as floats.
 
 use crate::points::Line;
 
@@ -12,7 +12,7 @@ pub(crate) fn values(lines: &[Line]) -> &[f32] {
     unsafe { std::slice::from_raw_parts(lines.as_ptr().cast(), lines.len() * LINE) }
 }
 
-/// All floats of the lines, to write.
+/// All floats of the lines, mutably.
 #[inline]
 pub(crate) fn values_mut(lines: &mut [Line]) -> &mut [f32] {
     // SAFETY: as above, and the borrow is unique.

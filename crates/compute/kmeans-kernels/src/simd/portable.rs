@@ -1,4 +1,4 @@
-//! Eight lanes in plain Rust; the compiler makes of them what the target has.
+//! Eight lanes in plain Rust, auto-vectorized for the target.
 
 use crate::BLOCK;
 use crate::simd::{Best, Gather, Lanes};

@@ -58,7 +58,7 @@ struct Batch {
     contenders: Vec<u32>,
 }
 
-/// What the best scores of a batch say about the contenders of its points.
+/// The contenders of a batch's points, as far as their best scores identify them.
 struct Ranked {
     /// The centroids of each point's best scores.
     indexes: [[u32; BATCH]; RANKS],
@@ -72,11 +72,11 @@ struct Ranked {
 #[derive(Default)]
 struct Outcome {
     index: [u32; BATCH],
-    /// Below that of every candidate.
+    /// A lower bound for every candidate.
     floor: [f32; BATCH],
-    /// Above that of the chosen one.
+    /// An upper bound for the chosen centroid.
     upper: [f32; BATCH],
-    /// Below that of every other; until a point is decided, of those that are no contenders.
+    /// A lower bound for every other one; until a point is decided, only for non-contenders.
     lower: [f32; BATCH],
 }
 
@@ -261,7 +261,7 @@ impl Batch {
 }
 
 impl Ranked {
-    /// Takes keys apart; `indexes` are still positions among the candidates. `limits` are keys.
+    /// Unpacks keys; `indexes` are still positions among the candidates. `limits` are keys.
     #[target_feature(enable = "avx512f")]
     #[inline]
     fn new(

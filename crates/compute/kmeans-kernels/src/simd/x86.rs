@@ -1,8 +1,8 @@
-//! What AVX2 and AVX-512 have in common: everything but the names and the shuffles.
+//! The code shared by AVX2 and AVX-512, which differ only in intrinsic names and shuffles.
 
 use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
 
-/// Asks for some values in the L2 cache, so that their loading overlaps with arithmetic.
+/// Prefetches values into the L2 cache, so that their loading overlaps with arithmetic.
 #[inline(always)]
 pub(super) fn prefetch(values: &[f32]) {
     for at in 0..values.len().div_ceil(16) {
@@ -10,14 +10,14 @@ pub(super) fn prefetch(values: &[f32]) {
     }
 }
 
-/// The same for one cache line, which need not exist.
+/// Prefetches one cache line. The address need not be valid.
 #[inline(always)]
 pub(super) fn prefetch_line(at: *const f32) {
     // SAFETY: every x86-64 CPU has the instruction, and it changes nothing but caches.
     unsafe { _mm_prefetch::<_MM_HINT_T1>(at.cast()) };
 }
 
-/// Makes an implementation of `Lanes` out of instructions, and the functions that enable them.
+/// Implements `Lanes` with the given intrinsics, and defines the functions that enable them.
 ///
 /// `$select` picks, in each lane, the new index where the score is less than the best, and
 /// `$transposed` transposes a square of floats.
@@ -33,7 +33,7 @@ macro_rules! lanes {
 
         /// # Safety
         ///
-        /// The instructions are here, and as [`gather_lanes`].
+        /// The CPU supports the instruction set, and as [`gather_lanes`].
         #[target_feature(enable = $features)]
         pub(super) unsafe fn gather(rows: &Gather, columns: &mut [f32], norms: &mut [f32; BLOCK]) {
             // SAFETY: passed on from the caller.
@@ -42,7 +42,7 @@ macro_rules! lanes {
 
         /// # Safety
         ///
-        /// The instructions are here, and as [`scan_lanes`].
+        /// The CPU supports the instruction set, and as [`scan_lanes`].
         #[target_feature(enable = $features)]
         pub(crate) unsafe fn scan(scan: &mut Scan<'_>, centroids: &Centroids, candidates: &[u32]) {
             // SAFETY: passed on from the caller.

@@ -28,16 +28,16 @@ impl Decimal {
 /// Where the coordinates are in a line.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Cells {
-    /// Between two of them; none stands for blanks, however many.
+    /// The delimiter; `None` means any run of whitespace.
     pub(crate) delimiter: Option<u8>,
     pub(crate) decimal: Decimal,
-    /// How many a line has.
+    /// The number of cells per line.
     pub(crate) width: usize,
-    /// The places of the coordinates, in their order.
+    /// The column indexes of the coordinates, in order.
     pub(crate) take: Vec<usize>,
 }
 
-/// What spreadsheets write where a formula has failed.
+/// The error values of spreadsheet formulas.
 const ERRORS: [&[u8]; 9] = [
     b"#N/A", b"#DIV/0!", b"#VALUE!", b"#REF!", b"#NAME?", b"#NUM!", b"#NULL!", b"#SPILL!",
     b"#CALC!",
@@ -82,7 +82,7 @@ pub(crate) fn split(line: &[u8], delimiter: Option<u8>) -> Vec<&[u8]> {
     cells
 }
 
-/// What a cell says, without its quotes and the blanks around it.
+/// A cell's text, unquoted and trimmed.
 pub(crate) fn text(cell: &[u8]) -> Cow<'_, [u8]> {
     match fields::unquote(cell.trim_ascii()) {
         Cow::Borrowed(text) => Cow::Borrowed(text.trim_ascii()),
@@ -102,7 +102,7 @@ pub(crate) fn number(text: &[u8], decimal: Decimal) -> Option<f64> {
     plain.parse().ok()
 }
 
-/// Whether a cell is a number in any way of writing it.
+/// Whether a cell is a number in any supported notation.
 pub(crate) fn is_number(text: &[u8]) -> bool {
     let is = |decimal| number(text, decimal).is_some();
     is(Decimal::Point) || is(Decimal::Comma)
@@ -112,12 +112,12 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Marks between groups of three digits: blanks of several widths, and what is no decimal mark.
+/// Thousands separators: spaces of several widths, apostrophes, and the non-decimal mark.
 const GROUPS: [char; 8] = [
     ',', '.', ' ', '\'', '\u{a0}', '\u{2009}', '\u{202f}', '\u{2019}',
 ];
 
-/// A number as programs write it: without groups, with a point.
+/// Normalizes a number: no thousands separators, and a decimal point.
 fn plain(text: &str, decimal: Decimal) -> Option<String> {
     let (sign, digits) = match text.strip_prefix(['-', '\u{2212}']) {
         Some(digits) => ("-", digits),
@@ -144,12 +144,12 @@ fn plain(text: &str, decimal: Decimal) -> Option<String> {
     Some(format!("{sign}{whole}{rest}"))
 }
 
-/// What a cell says about decimal marks.
+/// A cell's evidence about the decimal separator.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Evidence {
     None,
     Is(Decimal),
-    /// `1,234`: a number with a fraction, or one with a group.
+    /// Ambiguous, as in `1,234`: a decimal or a thousands separator.
     Open,
 }
 
@@ -188,7 +188,7 @@ fn evidence(text: &[u8]) -> Evidence {
     }
 }
 
-/// The decimal mark of some cells. An error says what can't be told.
+/// Detects the decimal separator of some cells. Fails if it is ambiguous.
 pub(crate) fn decimal<'a>(
     cells: impl Iterator<Item = Cow<'a, [u8]>>,
     delimiter: Option<u8>,
@@ -222,7 +222,7 @@ pub(crate) fn decimal<'a>(
     }
 }
 
-/// What a line holds.
+/// The kind of a parsed line.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Row {
     Point,
@@ -292,7 +292,7 @@ fn is_open(cell: &[u8]) -> bool {
     cell.starts_with(b"\"") && (cell.len() == 1 || !cell.ends_with(b"\""))
 }
 
-/// What is wrong with a cell that is no number.
+/// The error message for a cell that is not a number.
 pub(crate) fn wrong(text: &[u8]) -> String {
     const SHOWN: usize = 40;
     if text.is_empty() {

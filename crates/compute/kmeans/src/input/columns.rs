@@ -27,18 +27,18 @@ pub enum Header {
 pub struct Reading {
     /// The columns that are coordinates, by name, number from 1 or range (`2-5`); all if there is none.
     pub columns: Vec<String>,
-    /// Columns that are no coordinates.
+    /// Columns to exclude from the coordinates.
     pub drop: Vec<String>,
     /// The names of a model's coordinates. A file with a header must have all of them, in any order
     /// and case, and may have other columns too. `columns` takes precedence.
     pub like: Vec<String>,
     /// Whether the first line is a header.
     pub header: Header,
-    /// Between the cells of a line.
+    /// The field delimiter.
     pub delimiter: Option<u8>,
-    /// Before the fraction of a number.
+    /// The decimal separator.
     pub decimal: Option<Decimal>,
-    /// How text is written.
+    /// The text encoding.
     pub encoding: Encoding,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Columns<'a> {
 }
 
 impl Columns<'_> {
-    /// A column as people know it.
+    /// A column's label in messages.
     pub(crate) fn label(&self, at: usize) -> String {
         match self.names.get(at).filter(|name| !name.is_empty()) {
             Some(name) => format!("column {} (`{name}`)", at + 1),
@@ -73,7 +73,7 @@ impl Columns<'_> {
         }
     }
 
-    /// What to write for a column in an option.
+    /// The text that selects a column in a command-line option.
     pub(crate) fn handle(&self, at: usize) -> String {
         let named = self.names.get(at).filter(|name| {
             let plain = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-');
@@ -82,7 +82,7 @@ impl Columns<'_> {
         named.cloned().unwrap_or_else(|| (at + 1).to_string())
     }
 
-    /// The places of the coordinates; `aside` are columns that are none unless they are asked for.
+    /// The indexes of the coordinate columns. Those in `aside` are excluded unless requested.
     pub(crate) fn choose(&self, reading: &Reading, aside: &[usize]) -> Result<Vec<usize>, String> {
         let has_names = self.names.iter().any(|name| !name.is_empty());
         let mut chosen = if !reading.columns.is_empty() {
@@ -125,7 +125,7 @@ impl Columns<'_> {
         similar.next().filter(|_| similar.next().is_none())
     }
 
-    /// The place of each of these names, if every one has its own.
+    /// The index of each name, if all of them match distinct columns.
     pub(crate) fn positions(&self, wanted: &[String]) -> Option<Vec<usize>> {
         if wanted == self.names {
             return Some((0..wanted.len()).collect());
@@ -186,8 +186,8 @@ impl Columns<'_> {
     }
 }
 
-/// Columns that are no coordinates unless they are asked for: the row index of pandas and R, and what a
-/// delimiter at the end of every line makes.
+/// Columns that are excluded unless requested: the row index of pandas and R, and the empty column
+/// after a trailing delimiter.
 pub(super) fn aside(
     columns: &Columns<'_>,
     points: &[Vec<Cow<'_, [u8]>>],

@@ -1,4 +1,4 @@
-//! Everything the master learns about the input before the mappers read it.
+//! Inspection of the input on the master, before the mappers read it.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const WEIGHT_MIN: f64 = 1e-200;
 pub struct Dataset {
     /// Whole files or row groups, without their headers.
     files: Vec<Segment>,
-    /// For each of `files`, the places of the id columns.
+    /// For each of `files`, the indexes of the id columns.
     id_places: Vec<Vec<usize>>,
     id_names: Vec<String>,
     transform: Transform,
@@ -34,7 +34,7 @@ pub struct Dataset {
     copies: Arc<[TempDir]>,
 }
 
-/// What was decided about some files.
+/// A format decision that applies to some files.
 #[derive(Clone, Debug)]
 struct Note {
     text: String,

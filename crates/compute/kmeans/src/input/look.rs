@@ -9,9 +9,9 @@ use crate::input::cells::{self, Cells, Decimal, integer, is_missing, is_number};
 use crate::input::columns::{Columns, Header, Reading, aside, check_column};
 use crate::input::{comments, numbers};
 
-/// Lines above a table that can be a title.
+/// The limit on title lines above a table.
 const TITLES_MAX: usize = 10;
-/// So many lines that count up are no accident.
+/// A first column that counts up over this many lines is reported as a likely row index.
 const COUNTED_MIN: usize = 5;
 
 /// A record of the file.
@@ -21,23 +21,23 @@ pub(crate) struct Line {
     pub(crate) text: Vec<u8>,
 }
 
-/// What was found.
+/// The detected layout.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Look {
-    /// Where the first point is.
+    /// The offset of the first point.
     pub(crate) start: u64,
-    /// None if the lines hold numbers alone, which are read faster.
+    /// `None` if the lines hold only numbers, which allows the fast path.
     pub(crate) cells: Option<Cells>,
     pub(crate) dimension: usize,
-    /// Of the coordinates; none if they have no names.
+    /// The names of the coordinates; empty if they have none.
     pub(crate) names: Vec<String>,
     /// The names of all columns; empty if the file has no header.
     pub(crate) header: Vec<String>,
-    /// What a person should know.
+    /// Notes for the user.
     pub(crate) notes: Vec<String>,
 }
 
-/// What is wrong, and with which record.
+/// An error message and the record that caused it.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Wrong {
     pub(crate) offset: Option<u64>,
@@ -397,8 +397,7 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// How many numbers each line has, if several things are between them. An error if that can be
-    /// understood in two ways.
+    /// The numbers per line, if the lines mix several delimiters. Fails if that is ambiguous.
     fn mixed(&self, first: usize, reading: &Reading) -> Result<Option<usize>, Wrong> {
         let is_free = reading.columns.is_empty() && reading.drop.is_empty();
         if !is_free || reading.delimiter.is_some() || reading.decimal == Some(Decimal::Comma) {
@@ -437,7 +436,7 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// Whether the lines hold the coordinates alone, written as programs do.
+    /// Whether the lines hold only the coordinates, in plain notation.
     fn is_plain(&self, first: usize, cells: &Cells) -> bool {
         let all: Vec<usize> = (0..cells.width).collect();
         if cells.take != all || cells.decimal == Decimal::Comma || cells.delimiter == Some(b'|') {
@@ -465,7 +464,7 @@ fn follow(numbers: &[i64]) -> bool {
     pairs.all(|pair| pair[0].checked_add(1) == Some(pair[1]))
 }
 
-/// Says what may not be meant.
+/// Adds warnings about choices that the user may not intend.
 fn warn(
     columns: &Columns<'_>,
     table: &Table<'_>,
@@ -519,7 +518,7 @@ mod tests {
         text.split('\n').map(line).collect()
     }
 
-    /// The first point's line, counted from 0, the coordinates' places, and their names.
+    /// The first point's line, counted from 0, the coordinates' indexes, and their names.
     fn found(text: &str, reading: &Reading) -> Result<(usize, Vec<usize>, String), String> {
         let lines = lines(text);
         let look = look(&lines, reading).map_err(|wrong| wrong.what)?;

@@ -15,7 +15,7 @@ const HEADER_BYTES_MAX: u64 = 1 << 16;
 const PIECE_BYTES: u64 = 1 << 20;
 /// Rows that need only a shift are converted in pieces that stay in the L2 cache.
 const SHIFTED_BYTES: u64 = 64 << 10;
-/// The piece size for a matrix that is stored by columns: each of them is read apart.
+/// The piece size for a column-major matrix, whose columns are read separately.
 const COLUMNS_BYTES: u64 = 32 << 20;
 
 /// The type of the numbers.
@@ -32,7 +32,7 @@ enum Number {
     Unsigned,
 }
 
-/// How many bytes a number has, and which comes first.
+/// The size and byte order of a number.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Bytes {
     One,
@@ -83,7 +83,7 @@ impl Kind {
         }
     }
 
-    /// The numbers in some bytes.
+    /// Decodes bytes into numbers.
     fn decode(self, bytes: &[u8], into: &mut [f64]) {
         /// Numbers of `N` bytes.
         fn each<const N: usize>(
@@ -123,7 +123,7 @@ impl Kind {
     }
 }
 
-/// A number of half precision.
+/// Decodes a half-precision float.
 fn half(bits: u16) -> f64 {
     let (exponent, fraction) = (i32::from(bits >> 10 & 31), f64::from(bits & 1023));
     let value = match exponent {
@@ -140,17 +140,17 @@ fn half(bits: u16) -> f64 {
 pub(crate) struct Matrix {
     pub(crate) kind: Kind,
     pub(crate) order: Order,
-    /// How many columns it has.
+    /// The number of columns.
     pub(crate) width: usize,
-    /// Those that are coordinates, in order.
+    /// The indexes of the coordinate columns, in order.
     pub(crate) take: Vec<usize>,
 }
 
-/// Which numbers are neighbours.
+/// Row-major or column-major order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Order {
     Rows,
-    /// The first column begins here.
+    /// Column-major, starting at this offset.
     Columns {
         data: u64,
     },
@@ -162,7 +162,7 @@ impl Matrix {
     }
 }
 
-/// What a header says.
+/// A parsed header.
 #[derive(Debug, Eq, PartialEq)]
 struct Header {
     kind: Kind,
@@ -225,7 +225,7 @@ pub(crate) fn inspect(
     Ok(Some((segment, facts)))
 }
 
-/// Understands the first bytes of a file; also says where the numbers begin.
+/// Parses the header, and returns it with the offset of the data.
 fn header(bytes: &[u8]) -> Result<(Header, u64), String> {
     let rest = bytes.strip_prefix(MAGIC).ok_or("is not a .npy file")?;
     let ends = || "ends within its header".to_owned();
@@ -245,7 +245,7 @@ fn header(bytes: &[u8]) -> Result<(Header, u64), String> {
     Ok((parse(text)?, (before + length) as u64))
 }
 
-/// Calls `visit` with every row until it answers false.
+/// Calls `visit` with every row until it returns false.
 pub(crate) fn read(
     segment: &Segment,
     matrix: &Matrix,
@@ -328,11 +328,11 @@ pub(crate) fn read_shifted(
     Ok(rest)
 }
 
-/// Some rows at a time.
+/// A buffered reader of rows.
 struct Source<'a> {
     segment: &'a Segment,
     matrix: &'a Matrix,
-    /// The segment itself, if its rows are in it one after the other.
+    /// The segment's reader, if the matrix is row-major.
     rows: Option<Box<dyn Read>>,
     /// Whether each number of a row is a coordinate.
     is_whole: bool,
@@ -341,7 +341,7 @@ struct Source<'a> {
     buffer: Vec<u8>,
     /// One row with all its columns, or all columns of some rows.
     numbers: Vec<f64>,
-    /// How many rows there are.
+    /// The number of buffered rows.
     count: usize,
 }
 
@@ -429,13 +429,13 @@ fn rows_before(segment: &Segment, matrix: &Matrix) -> Result<u64, InputError> {
     }))
 }
 
-/// What the first bytes of a file say, for the fuzzer: rows, columns, and where the numbers begin.
+/// Parses a header for the fuzzer: rows, columns, and the offset of the data.
 pub(crate) fn understand(bytes: &[u8]) -> Option<(u64, u64, u64)> {
     let (header, data) = header(bytes).ok()?;
     Some((header.rows, header.columns, data))
 }
 
-/// Understands `{'descr': '<f4', 'fortran_order': False, 'shape': (3, 2), }`.
+/// Parses `{'descr': '<f4', 'fortran_order': False, 'shape': (3, 2), }`.
 fn parse(text: &str) -> Result<Header, String> {
     let after = |key: &str| {
         let rest = text.split_once(key).map(|(_, rest)| rest.trim_start());

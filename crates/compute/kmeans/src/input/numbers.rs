@@ -1,8 +1,7 @@
-//! Numbers in a line, whatever is between them: commas, semicolons or blanks.
+//! Parses lines of numbers separated by commas, semicolons or whitespace.
 //!
-//! A number with at most 15 digits and a small exponent, which is nearly every number in nearly every
-//! file, is converted with one exact division or multiplication; the others go to the standard library.
-//! Both round correctly.
+//! A number with at most 15 digits and a small exponent, the common case, is converted with one
+//! exact division or multiplication; the others go to the standard library. Both round correctly.
 
 use crate::input::cells::wrong;
 use crate::input::objection;
@@ -19,7 +18,7 @@ pub(super) const fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r')
 }
 
-/// Splits a line into numbers. An error says what is wrong with which field.
+/// Splits a line into numbers. An error names the invalid field and the reason.
 pub(crate) fn parse(line: &[u8], row: &mut Vec<f64>) -> Result<(), String> {
     row.clear();
     let mut at = skip_spaces(line, 0);

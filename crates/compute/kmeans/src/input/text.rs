@@ -11,7 +11,7 @@ use crate::input::columns::Reading;
 use crate::input::look::{self, Line, Look, Wrong, is_blank, is_empty_row};
 use crate::input::{Facts, Format, InputError, MISSING_HINT, Segment, comments, numbers};
 
-/// So many lines are looked at.
+/// The number of lines that are sampled.
 const LINES_LOOKED_AT: usize = 200;
 
 /// How a file of lines is read.
@@ -19,25 +19,25 @@ const LINES_LOOKED_AT: usize = 200;
 pub(crate) struct TextFormat {
     pub(crate) compression: Compression,
     pub(crate) encoding: Encoding,
-    /// Where the first point is, in unpacked bytes.
+    /// The offset of the first point, in decompressed bytes.
     pub(crate) header: u64,
-    /// Where the coordinates are in a line; none if it holds numbers alone.
+    /// The layout of the cells; `None` if the lines hold only numbers.
     pub(crate) cells: Option<Cells>,
     pub(crate) lines: Lines,
 }
 
-/// Where a file can be cut.
+/// Where a file can be split.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Lines {
     /// At any line feed.
     Apart,
-    /// Nowhere: it is packed, or converted from its start.
+    /// Nowhere: it is compressed, or must be transcoded from its start.
     Whole,
-    /// Nowhere: cells in quotes have line feeds.
+    /// Nowhere: quoted cells contain line feeds.
     Quoted,
 }
 
-/// Finds out how the points of a file are read.
+/// Detects the format of a text file.
 pub(crate) fn inspect(
     found: &Found,
     compression: Compression,
@@ -141,7 +141,7 @@ fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
     Ok(lines)
 }
 
-/// Whether a record after the header goes over several lines: only known when all were read.
+/// Whether any record after the header spans several lines. This reads all of them.
 fn has_quoted_ends(segment: &Segment, text: &TextFormat) -> Result<bool, InputError> {
     let mut reader = Reader::open(&split(segment, text))?;
     while let Some(block) = reader.next_block()? {
@@ -317,7 +317,7 @@ fn split(segment: &Segment, text: &TextFormat) -> Split {
     }
 }
 
-/// Counts the lines before an offset: only done when something is wrong.
+/// Builds an error with the line number of an offset. Lines are counted only on this path.
 fn at_line(segment: &Segment, text: &TextFormat, offset: u64, what: String) -> InputError {
     let whole = Segment {
         start: 0,

@@ -1,9 +1,9 @@
-//! Preprocessing: what happens to a row between the file and the kernels.
+//! Preprocessing of rows between the file and the kernels.
 //!
 //! In order: missing values are skipped or filled in; for cosine distance the row is normalized;
 //! then the median of the first rows is subtracted and each column is scaled, in `f64`, before the
 //! result is rounded to `f32`. Centering keeps the digits of data far from the origin, and the
-//! median, unlike the mean, is not dragged away by outliers.
+//! median, unlike the mean, is robust to outliers.
 
 use kmeans_kernels::MAGNITUDE_MAX;
 use serde::{Deserialize, Serialize};
@@ -101,7 +101,7 @@ impl Weighting {
     }
 }
 
-/// Preprocessing with all its numbers, as every worker applies it.
+/// The fitted preprocessing parameters, which every worker applies.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Transform {
     pub(crate) missing: Missing,
@@ -278,7 +278,7 @@ impl Statistics {
         (self.squares / rows.max(1) as f64).sqrt()
     }
 
-    /// What the column is multiplied by. A constant column is left alone.
+    /// The column's scale factor. A constant column is not scaled.
     pub(crate) fn factor(&self, scaling: Scaling, rows: u64) -> f64 {
         let spread = match scaling {
             Scaling::None => 1.0,

@@ -81,7 +81,7 @@ pub(super) struct Run {
 /// The state of a job between iterations.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct Progress {
-    /// Of the finished runs.
+    /// The inertia of each finished run.
     #[serde(with = "exact")]
     pub(super) inertias: Vec<f64>,
     pub(super) best: Option<(u32, Run)>,

@@ -1,13 +1,15 @@
-//! Clusters without a point get the point that is farthest from its centroid.
+//! Reseeds empty clusters with the points farthest from their centroids.
 
 use super::{Cluster, Iteration, Job};
 use crate::job::JobError;
 use crate::part::{Question, Sums};
 
 impl<C: Cluster> Job<'_, C> {
-    /// Gives each empty cluster the farthest point that is left, as scikit-learn does: the
-    /// point is taken out of the sums of its own cluster. Ties go to the lower row. A cluster is
-    /// not robbed of its last point, and a point that lies on its centroid is no improvement.
+    /// Gives each empty cluster the farthest remaining point, as scikit-learn does, and subtracts
+    /// it from its own cluster's sums.
+    ///
+    /// Ties go to the lower row. A cluster's last point is never taken, nor one that lies on its
+    /// centroid.
     pub(super) async fn fill_empty(
         &mut self,
         centers: &[f64],

@@ -18,7 +18,7 @@ use crate::job::JobError;
 use crate::limits::{OVERSAMPLING, ROUNDS};
 use crate::part::{Question, Row};
 
-/// Iterations over the candidates of k-means||: they are few.
+/// Lloyd iterations over the small candidate set of k-means||.
 const POLISH_ITERATIONS: usize = 10;
 
 impl<C: Cluster> Job<'_, C> {
@@ -134,7 +134,7 @@ struct Candidates {
 }
 
 impl Candidates {
-    /// Weighted k-means++, trying a few candidates for each place, then a few iterations.
+    /// Greedy weighted k-means++, followed by a few Lloyd iterations.
     fn choose(&self, k: usize, seed: u64) -> Vec<f64> {
         let mut prng = Prng::from_seed(seed);
         let trials = 2 + k.ilog2() as usize;

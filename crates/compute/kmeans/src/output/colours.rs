@@ -1,12 +1,12 @@
 //! Cluster colours. Only about ten are distinguishable, so ten are reused, never for neighbours.
 
-/// Far from each other, for most eyes too that see some colours alike.
+/// Distinct colours, also for most forms of colour blindness.
 const PALETTE: [&str; 10] = [
     "#1f77b4", "#ff7f0e", "#2ca02c", "#d62728", "#9467bd", "#8c564b", "#e377c2", "#17becf",
     "#bcbd22", "#7f7f7f",
 ];
 
-/// The colour of a line that stands alone.
+/// The colour of a single series.
 pub(super) const FIRST: &str = PALETTE[0];
 
 /// A colour for each cluster, given where their centroids are in the picture.

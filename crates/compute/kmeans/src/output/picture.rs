@@ -18,7 +18,7 @@ const TICKS_MAX: u8 = 8;
 
 pub(super) struct Plot<'a> {
     outcome: &'a Outcome,
-    /// Of the coordinates; empty if they have none.
+    /// The names of the coordinates; empty if they have none.
     names: &'a [String],
 }
 
@@ -169,7 +169,7 @@ fn dot(svg: &mut String, (x, y): (f64, f64), radius: f64, colour: &str) {
     .expect("writing to a string cannot fail");
 }
 
-/// Values on a line of the picture.
+/// A plot axis.
 struct Axis {
     low: f64,
     high: f64,
@@ -242,7 +242,7 @@ fn escape(text: &str) -> String {
     text.replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// The beginning of a picture: title, axes, grid.
+/// Draws a plot's title, axes and grid.
 fn frame(title: &str, [x_name, y_name]: [&str; 2], x: &Axis, y: &Axis) -> String {
     let mut svg = format!(
         "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {HEIGHT}' \

@@ -1,15 +1,15 @@
 //! Projection onto the first two principal components of a sample.
 
-/// How points are seen from above.
+/// A projection plane.
 #[derive(Debug)]
 pub(super) struct Plane {
     mean: Vec<f64>,
     axes: [Vec<f64>; 2],
-    /// The share of the variance that can be seen.
+    /// The explained share of the variance.
     pub(super) share: f64,
 }
 
-/// Directions of a gap of 5 % are found to three digits in this many.
+/// Enough iterations to find a direction to three digits if the eigenvalue gap is 5 %.
 const POWER_ITERATIONS: usize = 100;
 
 impl Plane {

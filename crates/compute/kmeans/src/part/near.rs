@@ -22,7 +22,7 @@ pub(super) struct Near {
 }
 
 impl Near {
-    /// Brings the distances up to date with centres of which the known ones are a beginning.
+    /// Updates the distances for centres of which the known ones are a prefix.
     pub(super) fn update(&mut self, isa: Isa, points: &Points, centers: &[f64], dimension: usize) {
         if self.nearest.len() != points.rows() || !centers.starts_with(&self.centers) {
             self.centers.clear();
@@ -93,8 +93,8 @@ impl Near {
         });
     }
 
-    /// The winner of a race in which every row takes `-ln(draw) / square`: the probability to
-    /// win is proportional to `square`, however the rows are divided.
+    /// Samples one row by an exponential race with keys `-ln(draw) / square`. A row wins with a
+    /// probability proportional to `square`, however the rows are partitioned.
     pub(super) fn race(&self, view: View<'_>, draws: Draws) -> Answer {
         let mut best = (f64::INFINITY, 0);
         for row in 0..self.squares.len() {

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
-/// Removes what an earlier job left in `Data`, which may have had more workers; and nothing else.
+/// Removes only the files that an earlier job, possibly with more workers, left in `Data`.
 pub(crate) fn clear(data: &Path) -> Result<()> {
     for mapper in numbered(&data.join("Mappers"), "M", "")? {
         for partition in numbered(&mapper, "partition_", ".txt")? {
@@ -25,7 +25,7 @@ pub(crate) fn clear(data: &Path) -> Result<()> {
     }
 }
 
-/// What is in a directory and has a number between these.
+/// The directory entries whose name is `before`, a number, and `after`.
 fn numbered(directory: &Path, before: &str, after: &str) -> Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

@@ -7,7 +7,7 @@ use prost::Message;
 use super::{codec, proto, segment, worker};
 use crate::part::Question;
 
-/// The first byte chooses the message, the rest is it.
+/// The first byte selects the message type; the rest is the message.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((what, bytes)) = bytes.split_first() else {
         return;
@@ -60,7 +60,7 @@ fn travels<M: Message + Default + PartialEq + Debug>(bytes: &[u8]) -> Option<M> 
     Some(message)
 }
 
-/// A part is refused, or all its segments are what they were.
+/// Checks that a part is rejected, or that all its segments survive a round trip.
 fn part(part: Option<proto::Part>) {
     let transform = part.as_ref().and_then(segment::transform_from_proto);
     let dimension = transform.map_or(0, |transform| transform.width());

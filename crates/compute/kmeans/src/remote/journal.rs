@@ -39,7 +39,7 @@ impl Journal {
         })
     }
 
-    /// Adds a line. What goes wrong is reported by [`Self::close`].
+    /// Appends a line. Errors are reported by [`Self::close`].
     pub(crate) fn line(&self, line: std::fmt::Arguments<'_>) {
         let Some(open) = &self.open else {
             return;
@@ -65,7 +65,7 @@ impl Journal {
         }
     }
 
-    /// Forces everything out.
+    /// Flushes the log.
     pub(crate) fn close(&self) -> Result<(), JobError> {
         let Some(open) = &self.open else {
             return Ok(());
@@ -80,7 +80,7 @@ impl Journal {
     }
 }
 
-/// A point as the original writes it: `x,y`, with no more digits than mean something.
+/// Formats a point as the original does: `x,y`, with significant digits only.
 pub(crate) fn coordinates(values: &[f64]) -> String {
     let mut text = String::new();
     for (at, value) in values.iter().enumerate() {

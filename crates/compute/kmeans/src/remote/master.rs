@@ -1,4 +1,4 @@
-//! The master: parts, tasks and results, over two pools of workers.
+//! The master: schedules map and reduce tasks on two pools of workers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub struct Setup {
     pub program: PathBuf,
     /// Mappers that were started by hand; if there are any, none is started.
     pub mapper_addresses: Vec<String>,
-    /// Likewise reducers.
+    /// Reducers that were started by hand; if there are any, none is started.
     pub reducer_addresses: Vec<String>,
     /// TLS for connections to those mappers.
     pub tls: Option<Tls>,
@@ -33,7 +33,7 @@ pub struct Setup {
     pub threads: usize,
     /// A worker that is silent for longer counts as lost.
     pub lease: Duration,
-    /// Instructions to use.
+    /// The instruction set.
     pub isa: Isa,
     /// For tests: see `WorkerConfig`.
     pub fail_probability: f64,
@@ -45,7 +45,7 @@ pub struct Setup {
     pub compat_directory: Option<PathBuf>,
 }
 
-/// What a job can be given besides its [`Setup`].
+/// Optional facilities of a job, besides its [`Setup`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Context {
@@ -121,7 +121,7 @@ struct Remote<'a> {
     mappers: Pool,
     reducers: Pool,
     parts: Vec<proto::Part>,
-    /// Where the last map of each part succeeded.
+    /// For each part, the address of the worker that last mapped it.
     places: Vec<String>,
     partitions: u32,
     dimension: u32,
@@ -180,7 +180,7 @@ impl<'a> Remote<'a> {
         })
     }
 
-    /// Maps some parts, all at once.
+    /// Maps some parts concurrently.
     async fn map(&mut self, parts: &[u32], request: &proto::MapRequest) -> Result<Work, JobError> {
         let calls = parts.iter().map(|&part| {
             let request = proto::MapRequest {
@@ -217,7 +217,7 @@ impl<'a> Remote<'a> {
         Ok(work)
     }
 
-    /// Reduces some partitions, all at once: replies, or parts that must be mapped again.
+    /// Reduces some partitions concurrently. Returns the replies, or the parts to map again.
     async fn reduce(
         &self,
         partitions: &[u32],
@@ -438,7 +438,7 @@ impl Cluster for Remote<'_> {
     }
 }
 
-/// Puts a reducer's sums where they belong.
+/// Copies a reducer's sums into the result.
 fn place(
     total: &mut Sums,
     reply: &proto::ReduceReply,
@@ -505,7 +505,7 @@ impl Setup {
     }
 }
 
-/// A number that no other job has: workers tell jobs apart by it.
+/// A unique id, by which workers distinguish jobs.
 fn run_number() -> u64 {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -16,16 +16,16 @@ use crate::job::JobError;
 use crate::limits::{ATTEMPTS_MAX, REPLACEMENTS_MAX};
 use crate::remote::{Client, Journal, Roster, Setup, connect, proto};
 
-/// How often a worker with a task is asked for a sign of life.
+/// The interval of liveness pings to a worker with a task.
 const PING_PERIOD: Duration = Duration::from_secs(1);
 
-/// A worker that does not say by then where it listens is ended, and another one started.
+/// A worker that has not reported its address within this time is killed and replaced.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Failed connections to registered workers, beyond one for each, that fail the job.
 const UNREACHABLE_MAX: usize = 10;
 
-/// How workers are started: a program, and what it needs to become a worker.
+/// The program and the arguments that start a worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Launch {
     pub(crate) program: PathBuf,
@@ -38,7 +38,7 @@ pub(crate) struct Pool {
     slots: Vec<Mutex<Slot>>,
     /// `None`: the workers were started by hand.
     launch: Option<Launch>,
-    /// For those: encryption, if they want it.
+    /// TLS for connections to those workers.
     tls: Option<Tls>,
     /// If set, slot `i` holds the worker in seat `i`, and the scheduler replaces workers.
     roster: Option<Roster>,
@@ -47,10 +47,10 @@ pub(crate) struct Pool {
     journal: Arc<Journal>,
 }
 
-/// The place of one worker.
+/// The slot of one worker.
 struct Slot {
     worker: Option<Worker>,
-    /// How many workers have been here: an old failure must not end a new worker.
+    /// Counts the slot's workers, so that a stale failure does not kill a replacement.
     generation: u32,
     /// For workers that were started by hand.
     address: Option<String>,
@@ -60,14 +60,14 @@ struct Slot {
 struct Worker {
     client: Client,
     address: String,
-    /// Kept for what its end does: a worker of ours stops when its input is closed.
+    /// Held for its drop: a spawned worker exits when its standard input is closed.
     child: Option<Child>,
 }
 
-/// What came back.
+/// A worker's reply.
 pub(crate) enum Reply<T> {
     Success(T),
-    /// The worker says that it failed.
+    /// The worker reported a failure.
     Failure,
 }
 
@@ -115,7 +115,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Runs a task until it succeeds; answers where, too.
+    /// Runs a task until it succeeds. Also returns the worker's address.
     pub(crate) async fn call<T, F>(
         &self,
         task: &str,
@@ -170,7 +170,7 @@ impl Pool {
         })
     }
 
-    /// Process numbers of the workers that were started here.
+    /// The process ids of the spawned workers.
     pub(crate) async fn processes(&self) -> Vec<u32> {
         let mut ids = Vec::new();
         for slot in &self.slots {
@@ -263,7 +263,7 @@ impl Pool {
         }
     }
 
-    /// Starts a worker; `None` if it ended at once.
+    /// Starts a worker; `None` if it exited immediately.
     async fn launch_once(&self, launch: &Launch) -> Result<Option<Worker>, JobError> {
         let mut child = Command::new(&launch.program)
             .args(&launch.arguments)
@@ -318,7 +318,7 @@ impl Pool {
         }
     }
 
-    /// Ends a worker that did not answer; the next call finds another.
+    /// Kills or evicts an unresponsive worker; the next call finds another.
     async fn lose(&self, at: usize, generation: u32) {
         let mut slot = self.slots[at].lock().await;
         if slot.generation != generation {
@@ -339,7 +339,7 @@ impl Pool {
         }
     }
 
-    /// Ends when the worker has not answered for as long as its lease.
+    /// Pings a worker, and returns once it has not replied for the duration of its lease.
     async fn silence(&self, mut client: Client) -> Status {
         loop {
             tokio::time::sleep(PING_PERIOD).await;

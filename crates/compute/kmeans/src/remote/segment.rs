@@ -13,16 +13,16 @@ const TEXT: u32 = 1;
 const NPY: u32 = 2;
 const PARQUET: u32 = 3;
 const TABLE: u32 = 4;
-/// What is added to them where a worker must know more about the file than their first version said.
+/// Added to a format code if the segment has fields that the first protocol version lacked.
 const MORE: u32 = 10;
 const PARQUET_LISTS: u32 = 23;
 /// Added to every format of a part with preprocessing, so that older workers refuse it.
 const PREPROCESSED: u32 = 100;
 
-/// Their places are their numbers.
+/// Indexed by wire code.
 const MISSING: [Missing; 3] = [Missing::Refuse, Missing::Skip, Missing::Mean];
 
-/// Their places are their numbers.
+/// Indexed by wire code.
 const COMPRESSIONS: [Compression; 5] = [
     Compression::None,
     Compression::Gzip,
@@ -31,7 +31,7 @@ const COMPRESSIONS: [Compression; 5] = [
     Compression::Bzip2,
 ];
 
-/// Their places are their numbers.
+/// Indexed by wire code.
 const LINES: [Lines; 3] = [Lines::Apart, Lines::Whole, Lines::Quoted];
 
 fn number_of<T: PartialEq>(known: &[T], value: &T) -> u32 {
@@ -175,7 +175,7 @@ fn text_to_proto(text: &TextFormat, bare: proto::Segment) -> proto::Segment {
     segment
 }
 
-/// Where a file can be cut that is what its name says.
+/// Where a file can be split, judging only by its compression.
 fn by_name(compression: Compression) -> Lines {
     match compression {
         Compression::None => Lines::Apart,
@@ -219,7 +219,7 @@ fn text_from_proto(segment: &proto::Segment) -> Option<TextFormat> {
     })
 }
 
-/// Understands a segment of points with so many coordinates.
+/// Decodes and validates a segment of points with this dimension.
 pub(super) fn from_proto(segment: &proto::Segment, dimension: usize) -> Option<Segment> {
     const MORE_TEXT: u32 = TEXT + MORE;
     const MORE_NPY: u32 = NPY + MORE;

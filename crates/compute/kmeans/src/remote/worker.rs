@@ -32,7 +32,7 @@ use crate::remote::{codec, proto, segment};
 
 mod reduce;
 
-/// How a worker works.
+/// Worker configuration.
 #[derive(Clone, Debug)]
 pub struct WorkerConfig {
     /// The listen address; port 0 picks a free one.
@@ -43,7 +43,7 @@ pub struct WorkerConfig {
     pub tls: Option<Tls>,
     /// Threads for a part.
     pub threads: usize,
-    /// Instructions to use.
+    /// The instruction set.
     pub isa: Isa,
     /// For tests: the probability that a map or reduce task that is done is reported as failed.
     pub fail_probability: f64,
@@ -93,7 +93,7 @@ pub async fn serve(
         .map_err(std::io::Error::other)
 }
 
-/// What was fetched or can be.
+/// A run id and a part number.
 type Key = (u64, u32);
 
 struct Service {
@@ -124,7 +124,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Understands what a part is.
+/// Decodes and validates a part's description.
 pub(super) fn describe(part: Option<proto::Part>) -> Result<Described, Status> {
     let part = part.ok_or_else(|| Status::invalid_argument("the part is missing"))?;
     let dimension = part.dimension as usize;
@@ -156,7 +156,7 @@ pub(super) fn centers_of(bytes: &[u8], dimension: usize) -> Result<Vec<f64>, Sta
 }
 
 impl State {
-    /// Runs on a part, which is read first if need be, on a thread that may block.
+    /// Runs a closure on a part on a blocking thread, loading the part first if needed.
     async fn with_part<T: Send + 'static>(
         self: &Arc<Self>,
         described: Described,
@@ -187,7 +187,7 @@ impl State {
             .map_err(|error| Status::internal(format!("the task panicked: {error}")))?
     }
 
-    /// The hooks for tests, just before an answer: a pause, and whether to say "failed".
+    /// Fault injection before a reply: sleeps, and returns whether to report a failure.
     async fn answers_failed(&self) -> bool {
         if !self.config.delay.is_zero() {
             tokio::time::sleep(self.config.delay).await;

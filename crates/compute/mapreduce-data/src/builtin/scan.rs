@@ -1,8 +1,8 @@
 //! Finding word separators, 64 bytes at a time.
 #![expect(unsafe_code, reason = "vector instructions are chosen at run time")]
 
-/// Writes down the places of white space in `piece`, counted from `base` on, and says how many
-/// there are. `out` must have room for one for each byte and 64 more.
+/// Writes the offsets of whitespace in `piece`, plus `base`, and returns their number. `out` must
+/// have room for one per byte and 64 more.
 pub(super) fn spaces(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
     #[cfg(target_arch = "x86_64")]
     if wide() {
@@ -14,7 +14,7 @@ pub(super) fn spaces(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
     })
 }
 
-/// The same for everything but ASCII's letters.
+/// As `spaces`, for every byte that is not an ASCII letter.
 pub(super) fn others(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
     #[cfg(target_arch = "x86_64")]
     if wide() {
@@ -63,8 +63,8 @@ fn scan(piece: &[u8], base: usize, out: &mut [u32], mask: impl Fn(&[u8; 64]) -> 
     found
 }
 
-/// Writes down where bits are set. It writes eight places without looking, whether there are as
-/// many or not: that costs less than a loop whose end the CPU can't foresee.
+/// Writes the positions of the set bits. It writes eight at a time unconditionally, which is
+/// cheaper than a loop with an unpredictable exit.
 #[inline(always)]
 fn flatten(mask: u64, at: u32, out: &mut [u32]) -> usize {
     let out = out.first_chunk_mut::<64>().expect("scan has seen to it");

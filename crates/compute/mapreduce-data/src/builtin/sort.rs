@@ -1,4 +1,4 @@
-//! `sort`: all lines in the order of their bytes, over all output files.
+//! `sort`: all lines in byte order, across all output files.
 //!
 //! Each partition takes a range of keys. The ranges come from a sample of the inputs that is drawn
 //! once, before the first task, and kept in the arguments.
@@ -16,13 +16,13 @@ use crate::run::prefix;
 use crate::spec::Args;
 use crate::split::{Compression, Format, Split};
 
-/// A boundary needs no more than this of a key.
+/// Range boundaries are truncated to this length.
 const BOUNDARY_BYTES_MAX: usize = 64;
-/// In so many places the inputs are looked at, at least, and for each partition.
+/// The number of sampled input positions: the minimum, the number per partition, and the maximum.
 const PLACES_MIN: u64 = 64;
 const PLACES_EACH: u64 = 8;
 const PLACES_MAX: u64 = 4_096;
-/// How many bytes of records are taken in each.
+/// The bytes of records that are sampled at each position.
 const PLACE_BYTES: u64 = 8 << 10;
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
@@ -89,7 +89,7 @@ impl Job for Sort {
     }
 }
 
-/// Lines from all over the inputs.
+/// Samples lines from across the inputs.
 fn sample(splits: &[Split], partitions: u32, cancel: &Cancel) -> Result<Vec<Vec<u8>>, TaskError> {
     let total: u64 = splits.iter().map(|split| split.len).sum();
     let places = (u64::from(partitions) * PLACES_EACH).clamp(PLACES_MIN, PLACES_MAX);

@@ -41,7 +41,7 @@ impl Job for WordCount {
     }
 }
 
-/// The plain way, record by record: what the table must agree with.
+/// The record-by-record reference mapper, with which the word table must agree.
 struct Map {
     words: Words,
 }

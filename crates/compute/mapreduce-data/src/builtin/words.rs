@@ -16,14 +16,13 @@ use crate::builtin::scan;
 use crate::error::{SpecError, Stopped, UserError};
 use crate::function::{BlockMapper, Emit};
 
-/// Marks that people write in two ways, as a part of the letter or behind it, start with one of these
-/// bytes when they are behind it.
+/// The UTF-8 lead bytes of the combining diacritical marks.
 const ACCENTS: [u8; 2] = [0xcc, 0xcd];
 
-/// What a word is.
+/// The definition of a word.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Words {
-    /// What stands between white space (of ASCII).
+    /// Anything between ASCII whitespace.
     Whitespace,
     /// Letters, of any script, with their marks.
     Letters,
@@ -51,7 +50,7 @@ impl Words {
         })
     }
 
-    /// How many bytes at the front belong to words, or do not.
+    /// The length of the leading run of word bytes, or of separator bytes.
     fn skip(self, bytes: &[u8], word: bool) -> usize {
         if self == Self::Whitespace {
             let other = |byte: &u8| is_space(*byte) == word;
@@ -75,7 +74,7 @@ impl Words {
         at
     }
 
-    /// The same word for both ways of writing accents.
+    /// Composes a word's accents, so that both Unicode spellings are equal.
     pub(crate) fn composed(self, word: &[u8]) -> Cow<'_, [u8]> {
         let [first, second] = ACCENTS;
         if self == Self::Whitespace || memchr::memchr2(first, second, word).is_none() {
@@ -92,18 +91,18 @@ fn is_space(byte: u8) -> bool {
     byte == b' ' || (b'\t'..=b'\r').contains(&byte)
 }
 
-/// What a character is to a word.
+/// A character's class in tokenization.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Kind {
     Letter,
-    /// An accent, a vowel sign, or what else is written around a letter.
+    /// A combining mark, such as an accent or a vowel sign.
     Mark,
-    /// Says how its neighbours are drawn, and is seen in no other way.
+    /// An invisible character that controls how its neighbours are joined.
     Joiner,
     Other,
 }
 
-/// What comes first, and how many bytes it has; bytes that are no UTF-8 are no letters.
+/// The class and byte length of the first character. Invalid UTF-8 is not a letter.
 fn character(bytes: &[u8]) -> (Kind, usize) {
     let Some(first) = bytes.first() else {
         return (Kind::Other, 0);
@@ -148,10 +147,10 @@ const SHORT_BYTES: usize = 15;
 const WORDS_MAX: usize = 1 << 18;
 const LONG_BYTES_MAX: usize = 8 << 20;
 const SLOTS_MIN: usize = 1 << 12;
-/// Text is scanned in pieces whose list of separators stays in the first cache.
+/// Text is scanned in pieces whose list of separators stays in the L1 cache.
 const PIECE_BYTES: usize = 4 << 10;
 
-/// A word of at most 15 bytes, filled with zeros, and its length in the last byte. No word is 0.
+/// A word of at most 15 bytes, zero-padded, with its length in the last byte. No word is 0.
 type Key = [u64; 2];
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -164,7 +163,7 @@ struct Slot {
 #[derive(Debug)]
 pub(crate) struct WordTable {
     words: Words,
-    /// A power of two of them.
+    /// Their number is a power of two.
     slots: Vec<Slot>,
     used: usize,
     long: HashMap<Box<[u8]>, u64, foldhash::fast::FixedState>,
@@ -274,7 +273,7 @@ impl WordTable {
         self.used + self.long.len() > WORDS_MAX || self.long_bytes > LONG_BYTES_MAX
     }
 
-    /// Passes on every word with its count, and forgets them.
+    /// Emits every word with its count, and clears the table.
     pub(crate) fn drain(
         &mut self,
         mut take: impl FnMut(&[u8], u64) -> Result<(), Stopped>,
@@ -388,7 +387,7 @@ mod tests {
         fn status(&mut self, _: &str) {}
     }
 
-    /// The table's counts and those of the plain way.
+    /// The counts of the table and of the reference implementation.
     fn both(words: Words, text: &[u8]) -> [BTreeMap<Vec<u8>, u64>; 2] {
         let mut table = WordTable::new(words);
         let mut counts = Counts::default();

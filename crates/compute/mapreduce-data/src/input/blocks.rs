@@ -14,7 +14,7 @@ use crate::input::{opening, source};
 use crate::limits;
 use crate::split::{Compression, Format, Split};
 
-/// How much is read at once: large enough that the call costs nothing, small enough for the cache.
+/// The read size: large enough to amortize the system call, small enough for the CPU cache.
 const READ_BYTES: usize = 512 << 10;
 
 /// How records end.
@@ -22,26 +22,26 @@ const READ_BYTES: usize = 512 << 10;
 enum Ends {
     /// At line feeds.
     Lines,
-    /// At line feeds that are not within quotes; this byte is between fields.
+    /// At line feeds outside quotes. Holds the field delimiter.
     Quoted(u8),
 }
 
-/// Some whole records.
+/// A block of complete records.
 #[derive(Clone, Copy, Debug)]
 pub struct Block<'a> {
-    /// With their ends.
+    /// The records, with their terminators.
     pub bytes: &'a [u8],
-    /// Of the first byte, in the decompressed file.
+    /// The offset of the first byte in the decompressed file.
     position: u64,
     ends: Ends,
-    /// Lines without anything are no records.
+    /// Whether blank lines are skipped.
     skip_blank: bool,
-    /// In the file a character is a byte.
+    /// Whether the file has a single-byte encoding.
     narrow: bool,
 }
 
 impl<'a> Block<'a> {
-    /// How many records there are.
+    /// The number of records.
     #[must_use]
     pub fn count(&self) -> u64 {
         if self.ends != Ends::Lines || self.skip_blank {
@@ -51,8 +51,7 @@ impl<'a> Block<'a> {
         ends + u64::from(self.bytes.last().is_some_and(|last| *last != b'\n'))
     }
 
-    /// Each record's position, counted in decompressed bytes of the file, and its bytes without
-    /// their end.
+    /// Each record's offset in the decompressed file, and its bytes without the terminator.
     pub fn records(&self) -> impl Iterator<Item = (u64, &'a [u8])> + use<'a> {
         let Self {
             bytes,
@@ -89,7 +88,7 @@ impl<'a> Block<'a> {
     }
 }
 
-/// How many bytes a text has in its file.
+/// The length of a text in its file's encoding.
 #[inline]
 fn stored_len(text: &[u8], narrow: bool) -> u64 {
     if !narrow {
@@ -99,7 +98,7 @@ fn stored_len(text: &[u8], narrow: bool) -> u64 {
     text.iter().filter(|byte| **byte & 0xc0 != 0x80).count() as u64
 }
 
-/// After the last record that is whole.
+/// The offset after the last complete record.
 fn whole(ends: Ends, bytes: &[u8]) -> Option<usize> {
     match ends {
         Ends::Lines => memrchr(b'\n', bytes).map(|at| at + 1),
@@ -120,11 +119,11 @@ pub struct Reader {
     ends: Ends,
     skip_blank: bool,
     buffer: Vec<u8>,
-    /// What was handed out, at the front of `buffer`.
+    /// The bytes at the front of `buffer` that were already returned.
     used: usize,
-    /// What is in `buffer`.
+    /// The number of valid bytes in `buffer`.
     filled: usize,
-    /// Of the start of `buffer` in the decompressed file.
+    /// The offset of `buffer` in the decompressed file.
     position: u64,
     /// Records that start here or later belong to another split.
     end: u64,
@@ -133,14 +132,14 @@ pub struct Reader {
     header: bool,
     state: State,
     digest: StreamDigest,
-    /// What lines are converted from.
+    /// The code page that lines are converted from.
     page: Option<CodePage>,
     /// The lines of the last block, if they were converted.
     converted: Vec<u8>,
     found: Found,
 }
 
-/// What is known of a file that was opened at its start.
+/// The properties detected when a file is opened at its start.
 #[derive(Debug)]
 struct Found {
     is_cuttable: bool,
@@ -180,7 +179,7 @@ impl Reader {
         Self::from_start(source::open_stored(split, 0)?, split)
     }
 
-    /// Opens a split that starts its file, whose bytes are these.
+    /// Opens a split at the start of its file, which `file` reads.
     pub(crate) fn from_start(file: Box<dyn Read>, split: &Split) -> Result<Self, InputError> {
         let opened = opening::open(&split.location, file, split.compression, split.encoding)?;
         let mut reader = Self::over(opened.source, split, opened.before);
@@ -198,7 +197,7 @@ impl Reader {
         Ok(reader)
     }
 
-    /// Lines are in this code page, if a byte is a character there.
+    /// Sets the code page to convert from. Only single-byte code pages take effect.
     pub(crate) fn convert_from(&mut self, page: Option<CodePage>) {
         self.page = page.filter(|page| matches!(page.writing(), Writing::Narrow(_)));
     }
@@ -215,7 +214,7 @@ impl Reader {
         self.position + self.used as u64
     }
 
-    /// Whether the file is what its name says, in UTF-8 without a byte-order mark: then
+    /// Whether the file matches its extension and is UTF-8 without a byte order mark, so that
     /// [`Encoding::Bytes`] gives the same records.
     #[must_use]
     pub const fn is_plain(&self) -> bool {
@@ -343,7 +342,7 @@ impl Reader {
         }
     }
 
-    /// Reads on, and finds whole records in the buffer.
+    /// Reads until the buffer holds complete records, and returns their range.
     fn find_block(&mut self) -> Result<Option<(usize, usize)>, InputError> {
         let more = self.fill()?;
         let filled = &self.buffer[..self.filled];
@@ -399,7 +398,7 @@ impl Reader {
         }
     }
 
-    /// Makes the buffer larger: it holds no whole record.
+    /// Grows the buffer when it holds no complete record.
     fn grow(&mut self, start: usize) -> Result<(), InputError> {
         if self.filled - start > limits::RECORD_BYTES_MAX {
             if let Ends::Quoted(delimiter) = self.ends

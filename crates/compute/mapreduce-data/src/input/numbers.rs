@@ -25,7 +25,7 @@ pub struct NumberTable {
 /// A row group.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct NumberGroup {
-    /// How many rows it has.
+    /// The number of rows.
     pub rows: u64,
     /// Its compressed size.
     pub bytes: u64,

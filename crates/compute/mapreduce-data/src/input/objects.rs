@@ -62,7 +62,7 @@ pub(super) fn list(location: &str) -> Result<Vec<(String, u64)>, InputError> {
         .collect())
 }
 
-/// How many bytes an object has; none if there is none of this very name.
+/// An object's size; `None` if no object has exactly this name.
 pub(super) fn len(location: &str) -> Result<Option<u64>, InputError> {
     let (base, key) = split_url(location)?;
     let found = head(&connect(base)?, location, key)?;
@@ -82,28 +82,28 @@ fn head(
     }
 }
 
-/// What a store said, in one line.
+/// Converts a store's error to a one-line input error.
 fn of_store(location: &str, error: &object_store::Error) -> InputError {
     InputError::io(location, io::Error::other(explain(location, error)))
 }
 
-/// Reads any part of an object, a window at a time: what Parquet needs, whose columns are read side
-/// by side.
+/// Random access to an object through cached windows, for Parquet, whose columns are read
+/// concurrently.
 #[cfg(feature = "parquet")]
 pub(super) struct Windows {
     store: Arc<dyn ObjectStore>,
     runtime: &'static Runtime,
     path: Path,
     len: u64,
-    /// The numbers of the windows that were used last, with their bytes; the latest comes last.
+    /// An LRU cache of windows by number; the most recent is last.
     kept: std::sync::Mutex<std::collections::VecDeque<(u64, Bytes)>>,
 }
 
 #[cfg(feature = "parquet")]
 impl Windows {
-    /// What one request asks for.
+    /// The size of a window, and of one request.
     const BYTES: u64 = 1 << 20;
-    /// More columns than this, and windows are fetched again and again.
+    /// The cache's capacity. With more columns than this, it thrashes.
     const KEPT_MAX: usize = 64;
 
     pub(super) fn open(location: &str, len: u64) -> Result<Self, InputError> {
@@ -121,7 +121,7 @@ impl Windows {
         self.len
     }
 
-    /// Some bytes at a place, at least one unless the object ends there.
+    /// Returns bytes from `start` on: at least one, unless the object ends there.
     pub(super) fn at(&self, start: u64) -> io::Result<Bytes> {
         if start >= self.len {
             return Ok(Bytes::new());

@@ -7,25 +7,26 @@ use crate::input::encoding::{CodePage, Encoding, Look, Writing};
 use crate::input::packing;
 use crate::split::Compression;
 
-/// So many bytes of a file are looked at.
+/// The number of leading bytes that are inspected.
 const HEAD_BYTES: u64 = 64 << 10;
 
-/// A file from its start.
+/// A file opened at its start.
 pub(super) struct Opened {
     pub(super) source: Box<dyn Read>,
     /// Bytes of the file before `source`.
     pub(super) before: u64,
-    /// Lines are in this code page, a byte a character, and are yet to be converted.
+    /// The single-byte code page from which lines must still be converted.
     pub(super) narrow: Option<CodePage>,
-    /// Whether the bytes are those of the file, so that it can be read from its middle.
+    /// Whether the bytes are read as stored, so that the file is splittable.
     pub(super) is_cuttable: bool,
-    /// Whether it is what its name says, in UTF-8 without a mark: nothing needs to be looked at.
+    /// Whether it matches its extension and is UTF-8 without a byte order mark, so it needs no
+    /// detection.
     pub(super) is_plain: bool,
     /// Decisions to report to the user.
     pub(super) notes: Vec<String>,
 }
 
-/// Makes text of the bytes of a file.
+/// Detects a file's compression and encoding, and opens it as text.
 pub(super) fn open(
     location: &str,
     file: Box<dyn Read>,
@@ -82,7 +83,7 @@ pub(super) fn open(
     Ok(opened)
 }
 
-/// The first bytes of a source, and the source with them.
+/// Returns the first bytes of a source, and a reader that still includes them.
 fn peek(mut source: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     let mut head = Vec::new();
     source.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;

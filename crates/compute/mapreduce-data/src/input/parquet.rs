@@ -37,10 +37,10 @@ use json::RowWriter;
 pub(crate) use numbers::{inspect as inspect_numbers, read_group as read_numbers};
 pub(crate) use subdivide::subdivide;
 
-/// So many bytes of lines are made at once.
+/// The bytes of lines that are generated per batch.
 const LINES_BYTES: usize = 256 << 10;
 
-/// The packed bytes of each row group of a file.
+/// The compressed size of each row group of a file.
 pub(super) fn row_groups(location: &str, len: u64) -> Result<Vec<u64>, InputError> {
     let chunks = Chunks::open(location, len)?;
     let groups = guarded(|| {
@@ -104,8 +104,8 @@ fn invalid(error: ParquetError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// Calls the library. It checks most of what it reads, but a damaged file can make it panic all
-/// the same, and a file must not end more than what reads it.
+/// Calls the Parquet library and converts panics to errors. A damaged file can make it panic
+/// despite its checks, and must fail only its reader.
 fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
     guard::quietly(read).map_or_else(
         |panic| {
@@ -124,7 +124,7 @@ struct Rows {
 }
 
 impl Rows {
-    /// The rows of the row groups that are chosen.
+    /// Opens the rows of the chosen row groups.
     fn open(chunks: Chunks, location: &str, chosen: impl Fn(usize) -> bool) -> io::Result<Self> {
         let (rows, writer) = guarded(|| {
             let reader = TableFile::open(chunks, chosen)?;
@@ -140,7 +140,7 @@ impl Rows {
         })
     }
 
-    /// Makes the next lines; none at the end.
+    /// Generates the next lines; none at the end.
     fn next_lines(&mut self) -> io::Result<()> {
         self.lines.clear();
         self.at = 0;

@@ -26,11 +26,11 @@ const BALANCED_BYTES_MIN: u64 = 32 << 20;
 /// A file or object that an input names.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Found {
-    /// Which of the inputs, counted from 0.
+    /// The index of its input.
     pub input: u32,
     /// A path, or a URL of an object.
     pub location: String,
-    /// Its bytes.
+    /// Its size in bytes.
     pub len: u64,
 }
 
@@ -216,7 +216,7 @@ fn add(input: u32, path: &Path, found: &mut Vec<Found>) -> Result<(), InputError
     Ok(())
 }
 
-/// Whether a file's size says nothing about its contents, so that it would be read as empty.
+/// Whether a file's size does not reflect its contents, so that it would be read as empty.
 fn is_stream(path: &Path, metadata: &fs::Metadata) -> bool {
     if !metadata.is_file() {
         return path != Path::new("/dev/null");
@@ -250,7 +250,7 @@ fn walk(input: u32, directory: &Path, found: &mut Vec<Found>) -> Result<(), Inpu
     Ok(())
 }
 
-/// What the name says of a file.
+/// Infers a file's format and compression from its name.
 fn guess(location: &str) -> (Format, Compression) {
     let path = Path::new(location);
     let is = |path: &Path, known: &[&str]| {
@@ -340,7 +340,7 @@ fn cut(
     }
 }
 
-/// Cuts a file of lines into so many parts, if it can be read from its middle.
+/// Divides a text file into the given number of splits, if it is splittable.
 pub(crate) fn cut_text(
     whole: &Split,
     count: u64,
@@ -378,7 +378,7 @@ pub(crate) fn cut_text(
     Ok(())
 }
 
-/// Neighbouring row groups, as many as make a split.
+/// Groups consecutive row groups into splits.
 #[cfg(feature = "parquet")]
 fn cut_parquet(found: &Found, split_bytes: u64, splits: &mut Vec<Split>) -> Result<(), InputError> {
     let mut groups = super::parquet::row_groups(&found.location, found.len)?;

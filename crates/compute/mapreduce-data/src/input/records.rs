@@ -14,12 +14,12 @@ pub(super) enum End {
     At(usize),
     /// Not in these bytes.
     Missing,
-    /// Not in these bytes: a quote opens at this place, and none closes.
+    /// Not in these bytes: the quote at this offset is never closed.
     Open(usize),
 }
 
-/// Looks for the end of the record that starts `bytes`. A quote opens a field only where the field
-/// starts; elsewhere it is a character like others (`5" pipe`).
+/// Finds the end of the record that starts `bytes`. A quote opens a field only at the field's
+/// start; elsewhere it is an ordinary character (`5" pipe`).
 pub(super) fn end(bytes: &[u8], delimiter: u8) -> End {
     let mut at = 0;
     loop {
@@ -53,7 +53,7 @@ pub(super) fn end(bytes: &[u8], delimiter: u8) -> End {
     }
 }
 
-/// After the last record that is whole.
+/// The offset after the last complete record.
 pub(super) fn whole(bytes: &[u8], delimiter: u8) -> Option<usize> {
     if memchr(b'"', bytes).is_none() {
         return memchr::memrchr(b'\n', bytes).map(|at| at + 1);
@@ -65,10 +65,10 @@ pub(super) fn whole(bytes: &[u8], delimiter: u8) -> Option<usize> {
     after
 }
 
-/// So much is read after a place to find out whether it is within quotes.
+/// The lookahead for deciding whether an offset is within quotes.
 const LOOKED_AT_BYTES: u64 = 256 << 10;
 
-/// Starts of records near some places of a file, at most one for each.
+/// Finds record starts near the given offsets of a file, at most one for each.
 pub(super) fn starts(
     location: &str,
     len: u64,
@@ -92,8 +92,8 @@ pub(super) fn starts(
     Ok(starts)
 }
 
-/// The start of a record after the first of some bytes. None if it can't be told: a file need not
-/// be cut everywhere.
+/// Finds a record start after the first byte. Returns `None` if that is ambiguous: a file need not
+/// be splittable everywhere.
 pub(crate) fn start(bytes: &[u8], delimiter: u8) -> Option<usize> {
     // The number of quotes before these is unknown.
     let first = bytes.iter().position(|byte| *byte != b'"')?;
@@ -109,9 +109,9 @@ pub(crate) fn start(bytes: &[u8], delimiter: u8) -> Option<usize> {
     }
 }
 
-/// Whether `first` is within quotes, as the next quote tells that has an end of a field on one side
-/// alone. One that only seems to close a field (`12",`) does no harm: behind it is none in quotes
-/// either.
+/// Whether `first` is within quotes, judging by the next quote with a field boundary on only one
+/// side. A quote that only seems to close a field (`12",`) is harmless: what follows it is unquoted
+/// too.
 fn is_within(bytes: &[u8], first: usize, delimiter: u8) -> Option<bool> {
     let ends_field = |byte: u8| byte == delimiter || b",;\t|\r\n".contains(&byte);
     let mut open = 0;
@@ -130,7 +130,7 @@ fn is_within(bytes: &[u8], first: usize, delimiter: u8) -> Option<bool> {
     (open == 0).then_some(false)
 }
 
-/// Where quotes are that follow each other, from `at` on.
+/// The ranges of consecutive quotes, from `at` on.
 fn quotes(bytes: &[u8], mut at: usize) -> impl Iterator<Item = (usize, usize)> {
     core::iter::from_fn(move || {
         let from = at + memchr(b'"', &bytes[at..])?;
@@ -140,7 +140,7 @@ fn quotes(bytes: &[u8], mut at: usize) -> impl Iterator<Item = (usize, usize)> {
     })
 }
 
-/// Two stand for one within a field, or are an empty one.
+/// Whether a run of quotes has even length: escaped quotes, or an empty field.
 fn is_pairs(from: usize, to: usize) -> bool {
     (to - from).is_multiple_of(2)
 }
@@ -182,8 +182,7 @@ mod tests {
         check("abc", None);
     }
 
-    /// Whatever is in the fields: a start that is found in the middle is one that is found from the
-    /// beginning.
+    /// For any field contents, a start found from the middle is also one found from the beginning.
     #[test]
     fn starts_are_those_of_records() {
         let mut prng = stdx::Prng::from_seed(3);

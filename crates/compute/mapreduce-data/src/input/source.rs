@@ -10,7 +10,7 @@ use crate::input::plan::is_url;
 use crate::split::{Format, Split};
 use crate::table::Column;
 
-/// Opens the bytes of a split from `start` on to the end of the file, unpacked as the split says.
+/// Opens a split's file from `start` to its end, decompressed as the split specifies.
 pub(crate) fn open(split: &Split, start: u64) -> Result<Box<dyn Read>, InputError> {
     let location = &split.location;
     if split.format == Format::Parquet {
@@ -20,7 +20,7 @@ pub(crate) fn open(split: &Split, start: u64) -> Result<Box<dyn Read>, InputErro
         .map_err(|error| InputError::io(location, error))
 }
 
-/// The same as they are stored.
+/// As `open`, without decompression.
 pub(super) fn open_stored(split: &Split, start: u64) -> Result<Box<dyn Read>, InputError> {
     let location = &split.location;
     if is_url(location) {
@@ -34,8 +34,8 @@ pub(super) fn open_stored(split: &Split, start: u64) -> Result<Box<dyn Read>, In
     Ok(Box::new(file))
 }
 
-/// Opens a file that had `planned` bytes when the job was planned: one that lost bytes since would
-/// give fewer records, silently.
+/// Opens a file that had `planned` bytes at planning time. Fails if it has shrunk, which would
+/// silently lose records.
 pub(super) fn open_file(location: &str, planned: u64) -> Result<File, InputError> {
     let failed = |error| InputError::io(location, error);
     let file = File::open(location).map_err(failed)?;

@@ -56,11 +56,11 @@ fn is_same(one: &Split, other: &Split) -> bool {
 /// A summary of a split's contents.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Contents {
-    /// How many records.
+    /// The number of records.
     pub records: u64,
-    /// How many bytes they have, decompressed.
+    /// Their decompressed size.
     pub bytes: u64,
-    /// Of the bytes, in their order.
+    /// The order-dependent digest of the bytes.
     pub digest: Digest,
 }
 
@@ -131,13 +131,13 @@ pub fn input_digest(splits: &[Digest]) -> Digest {
     all.finish()
 }
 
-/// A record's position among all that a task reads: its place in the file, and above it the number of
-/// the split. So a task with one split counts as the file does.
+/// A record's position within a task: the split's index in the high bits, the file offset in the
+/// low bits. For a task with one split it equals the file offset.
 pub(crate) fn position_of(split: usize, at: u64) -> u64 {
     ((split as u64) << limits::POSITION_BITS) + at
 }
 
-/// Where a record is, for people.
+/// A record's location, for error messages.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Place {
     /// The file or object.
@@ -152,12 +152,12 @@ impl core::fmt::Display for Place {
     }
 }
 
-/// Finds the record again that a task with these splits named in an error
+/// Locates the record that a task with these splits reported in an error
 /// ([`TaskError::User`](crate::TaskError::User)).
 ///
 /// # Errors
 ///
-/// When the file can't be read any more.
+/// When the file can no longer be read.
 pub fn find_record(splits: &[Split], position: u64) -> Result<Option<Place>, InputError> {
     let (number, at) = if splits.len() > 1 {
         let number = usize::try_from(position >> limits::POSITION_BITS).unwrap_or(usize::MAX);

@@ -9,13 +9,13 @@ use core::cmp::Ordering;
 use crate::prefetch::prefetch;
 use crate::run::{decode_record, encode_lengths, prefix};
 
-/// What an entry takes.
+/// The size of an entry.
 pub(crate) const ENTRY_BYTES: usize = 16;
 /// Offsets are 32 bits.
 const ARENA_BYTES_MAX: usize = u32::MAX as usize;
-/// How far ahead pairs are asked for while they are gathered.
+/// The prefetch distance, in pairs.
 const AHEAD: usize = 12;
-/// What the CPU fetches at once, and how much of a pair is asked for.
+/// The cache line size, and the most lines of a pair that are prefetched.
 const LINE_BYTES: usize = 64;
 const LINES_MAX: usize = 4;
 
@@ -34,7 +34,7 @@ pub(crate) fn place_of(entry: u128) -> usize {
     (entry & 0xffff_ffff) as usize
 }
 
-/// Sorts entries by partition, key and place.
+/// Sorts entries by partition, key and offset.
 pub(crate) fn sort_entries<'a>(entries: &mut [u128], key_at: impl Fn(usize) -> &'a [u8]) {
     entries.sort_unstable();
     let mut start = 0;
@@ -50,7 +50,7 @@ pub(crate) fn sort_entries<'a>(entries: &mut [u128], key_at: impl Fn(usize) -> &
     }
 }
 
-/// Sorts entries that differ in their places alone, and are sorted by them.
+/// Sorts entries that differ only in their offsets, by which they are already ordered.
 fn sort_alike<'a>(entries: &mut [u128], key_at: &impl Fn(usize) -> &'a [u8]) {
     let first = key_at(place_of(entries[0]));
     if entries[1..]
@@ -67,16 +67,16 @@ fn sort_alike<'a>(entries: &mut [u128], key_at: &impl Fn(usize) -> &'a [u8]) {
     );
 }
 
-/// Pairs in the order of their coming, until they are sorted.
+/// Pairs in insertion order, until they are sorted.
 #[derive(Debug)]
 pub(crate) struct SortBuffer {
     arena: Vec<u8>,
     entries: Vec<u128>,
     limit: usize,
-    /// How many first bytes all keys have in common: they are no use in an entry.
+    /// The length of the prefix that all keys share, which entries skip.
     common: Option<usize>,
     first_key: (usize, usize),
-    /// How many cache lines a pair of ordinary length lies in.
+    /// The number of cache lines that a typical pair spans.
     lines: usize,
     /// The length of the longest key; `usize::MAX` if a key ends with a zero byte, which a prefix
     /// cannot tell from padding.
@@ -108,7 +108,7 @@ impl SortBuffer {
         self.entries.len()
     }
 
-    /// Takes a pair; false if it doesn't fit (an empty buffer takes any).
+    /// Adds a pair; false if it does not fit. An empty buffer accepts any pair.
     #[inline]
     pub(crate) fn push(&mut self, partition: u32, key: &[u8], value: &[u8]) -> bool {
         let more = key.len() + value.len() + 10;
@@ -135,8 +135,8 @@ impl SortBuffer {
         true
     }
 
-    /// Takes all the address space that the limit allows, divided by what the first pair looks
-    /// like: memory is only used where it is written, and nothing is copied while it fills.
+    /// Reserves address space up to the limit, estimating the number of entries from the first
+    /// pair. Only written pages use memory, and nothing is copied while the buffer fills.
     #[cold]
     fn reserve(&mut self, first: usize) {
         let entries = self.limit / (first + ENTRY_BYTES);
@@ -196,7 +196,7 @@ impl SortBuffer {
         (partition_of(entry), &self.arena[place..end])
     }
 
-    /// Forgets the pairs and keeps the memory.
+    /// Removes all pairs and keeps the allocations.
     pub(crate) fn clear(&mut self) {
         self.arena.clear();
         self.entries.clear();

@@ -37,7 +37,7 @@ pub(crate) struct Collector<'a> {
     pub(crate) spilled: u64,
     pub(crate) emitted: u64,
     pub(crate) counters: Counters,
-    /// Why the mapper was told to stop.
+    /// The error that stopped the mapper.
     failure: Option<TaskError>,
 }
 
@@ -62,7 +62,7 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Why it stopped the mapper, if it did.
+    /// Takes the error that stopped the mapper, if any.
     pub(crate) fn take_failure(&mut self) -> Option<TaskError> {
         self.failure.take()
     }
@@ -101,7 +101,7 @@ impl<'a> Collector<'a> {
         Ok(partition)
     }
 
-    /// False when the table was given up.
+    /// Adds a pair to the combine table. Returns false if the table was abandoned.
     fn take_combining(&mut self, key: &[u8], value: &[u8]) -> Result<bool, TaskError> {
         let partition = self.partition(key)?;
         for _ in 0..2 {
@@ -130,7 +130,7 @@ impl<'a> Collector<'a> {
         RunFile::create(&path, self.task.compression, false)
     }
 
-    /// Writes what is in memory as a run.
+    /// Spills the buffered pairs as a run.
     fn spill(&mut self) -> Result<(), TaskError> {
         self.context.cancel.check()?;
         let mut file = self.run_file("spill")?;
@@ -201,7 +201,7 @@ impl<'a> Collector<'a> {
         Ok(())
     }
 
-    /// Makes one run of the oldest ones.
+    /// Merges the oldest runs into one.
     fn merge_oldest(&mut self, count: usize) -> Result<(), TaskError> {
         let mut file = self.run_file("merge")?;
         let oldest: Vec<Spill> = self.spills.drain(..count).collect();
@@ -284,7 +284,7 @@ impl<'a> Collector<'a> {
     }
 }
 
-/// What a collector leaves.
+/// A collector's result.
 pub(crate) struct Finished {
     pub(crate) file: PathBuf,
     pub(crate) extents: Vec<Extent>,
@@ -324,8 +324,7 @@ fn user(source: UserError) -> TaskError {
     }
 }
 
-/// How much memory one buffer of a task may take: half where there is a second one, for what a
-/// combiner makes of the first.
+/// The memory limit of one buffer: half of the task's if a combiner needs a second for its output.
 fn memory(task: &MapTask, context: &TaskContext) -> usize {
     let two = task.job.combiner().is_none()
         && task
@@ -336,7 +335,7 @@ fn memory(task: &MapTask, context: &TaskContext) -> usize {
     if two { limit / 2 } else { limit }
 }
 
-/// How many runs can be merged at once: each may need a block as stored and one unpacked.
+/// The number of runs that can be merged at once. Each may need a stored and a decompressed block.
 pub(crate) fn fan_in(memory_bytes: u64) -> usize {
     let room = usize::try_from(memory_bytes / (2 * limits::BLOCK_BYTES as u64));
     room.unwrap_or(usize::MAX).clamp(2, limits::FAN_IN_MAX)

@@ -8,7 +8,7 @@ use crate::function::Combiner;
 use crate::map::buffer::{entry, partition_of, place_of, sort_entries};
 use crate::run::prefix;
 
-/// What a key takes besides its bytes: its slot, its place in the table, its entry while sorting.
+/// The overhead per key: its slot, its hash table entry, and its sort entry.
 const SLOT_BYTES: usize = size_of::<Slot>() + 8 + 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -19,11 +19,11 @@ struct Slot {
     key_len: u32,
     value: u32,
     value_len: u32,
-    /// What the value may grow to in its place.
+    /// The capacity up to which the value can grow in place.
     room: u32,
 }
 
-/// Whether a pair was taken.
+/// Whether a pair was accepted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Taken {
     Yes,
@@ -31,7 +31,7 @@ pub(crate) enum Taken {
     Full,
 }
 
-/// Merges values as they come.
+/// Combines values by key as they are emitted.
 #[derive(Debug)]
 pub(crate) struct CombineTable {
     table: HashTable<u32>,
@@ -64,7 +64,7 @@ impl CombineTable {
         self.slots.len()
     }
 
-    /// Whether merging was worth the table: not if most pairs had keys of their own.
+    /// Whether combining was profitable; false if most pairs had distinct keys.
     pub(crate) fn pays(&self) -> bool {
         (self.slots.len() as u64) < self.taken / 4 * 3
     }
@@ -74,7 +74,7 @@ impl CombineTable {
         self.slots.is_empty() || used + more + SLOT_BYTES <= self.limit
     }
 
-    /// Takes a pair. `partition` is asked for new keys only.
+    /// Adds a pair. `partition` is called only for new keys.
     pub(crate) fn push(
         &mut self,
         key: &[u8],
@@ -150,7 +150,7 @@ impl CombineTable {
         Ok(Taken::Yes)
     }
 
-    /// Puts the keys in order, for [`CombineTable::pair`].
+    /// Sorts the keys, for [`CombineTable::pair`].
     pub(crate) fn sort(&mut self) {
         self.order.clear();
         for (index, slot) in self.slots.iter().enumerate() {
@@ -163,7 +163,7 @@ impl CombineTable {
         });
     }
 
-    /// The partition, key and value with this number in the order.
+    /// The partition, key and value at this index in sort order.
     pub(crate) fn pair(&self, index: usize) -> (u32, &[u8], &[u8]) {
         let entry = self.order[index];
         let slot = &self.slots[place_of(entry)];

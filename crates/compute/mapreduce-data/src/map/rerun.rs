@@ -10,7 +10,7 @@ use crate::run::decode_record;
 
 type Take<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), UserError> + 'a;
 
-/// Gives all groups of `buffer`, which is sorted, to `reducer`, and what it makes to `take`.
+/// Feeds each group of the sorted `buffer` to `reducer`, and passes its output to `take`.
 pub(crate) fn run(
     buffer: &SortBuffer,
     mut reducer: Box<dyn Reducer>,

@@ -18,30 +18,30 @@ use crate::task::{
 /// The most extents that one task leaves in place. Each takes a file descriptor.
 const IN_PLACE_MAX: usize = 64;
 
-/// Something to merge.
+/// An input of the merge.
 #[derive(Debug)]
 pub(crate) enum Part {
-    /// As it came, in memory; not looked at yet.
+    /// A fetched extent in memory, not verified yet.
     Fetched {
         map_task: u32,
         extent: Extent,
         bytes: Vec<u8>,
     },
-    /// In a file of the source; not looked at yet.
+    /// An extent in its source's file, not verified yet.
     InPlace {
         map_task: u32,
         extent: Extent,
         file: Arc<File>,
         start: u64,
     },
-    /// As it came, on disk; it was whole when it came.
+    /// A fetched extent on disk, verified on arrival.
     OnDisk {
         map_task: u32,
         extent: Extent,
         path: PathBuf,
         file: Arc<File>,
     },
-    /// Several neighbours, merged.
+    /// Several adjacent parts, merged.
     Merged {
         extent: Extent,
         path: PathBuf,
@@ -78,7 +78,7 @@ impl Part {
         (self, cursor)
     }
 
-    /// What was read of it, which must be what its map task reported.
+    /// The totals that were read, checked against its map task's report.
     pub(crate) fn consumed(&self, cursor: &Cursor) -> Result<Option<Consumed>, TaskError> {
         let (Self::Fetched {
             map_task, extent, ..
@@ -134,7 +134,7 @@ pub(crate) struct Fetcher<'a> {
     cancel: &'a Cancel,
     parts: Vec<(u32, Part)>,
     seen: BTreeSet<u32>,
-    /// What may still be held in memory.
+    /// The remaining memory budget.
     room: u64,
     files: u64,
     pub(crate) spills: u64,
@@ -279,8 +279,8 @@ impl<'a> Fetcher<'a> {
         self.task.dir.join(format!("{name}-{}.run", self.files))
     }
 
-    /// Merges neighbours until at most `fan_in` parts are left, in their order; what was consumed
-    /// on the way is added to `consumed`.
+    /// Merges adjacent parts, keeping their order, until at most `fan_in` are left. The totals of
+    /// the extents that it reads are added to `consumed`.
     pub(crate) fn reduce_to(
         &mut self,
         fan_in: usize,
@@ -325,7 +325,7 @@ impl<'a> Fetcher<'a> {
     }
 }
 
-/// Where `count` neighbours with the fewest bytes start.
+/// The start of the `count` adjacent parts with the fewest bytes.
 fn lightest(parts: &[Part], count: usize) -> usize {
     let weight = |window: &[Part]| window.iter().map(Part::bytes).sum::<u64>();
     let windows = parts.windows(count).enumerate();

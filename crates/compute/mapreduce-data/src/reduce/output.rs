@@ -27,15 +27,15 @@ pub(crate) struct Lines<'a> {
     written: Written,
     /// The digest of binary output, which has no lines.
     binary: Option<StreamDigest>,
-    /// Records that the progress knows of.
+    /// The records already reported as progress.
     told: u64,
-    /// Written since the disk was last set to work.
+    /// The bytes written since the last background sync began.
     unsynced: u64,
     syncer: Option<Syncer>,
     failure: Option<TaskError>,
 }
 
-/// What was written.
+/// The totals of the output.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Written {
     pub(crate) bytes: u64,
@@ -62,7 +62,7 @@ impl<'a> Lines<'a> {
         })
     }
 
-    /// Why it stopped the reducer, if it did.
+    /// Takes the error that stopped the reducer, if any.
     pub(crate) fn take_failure(&mut self) -> Option<TaskError> {
         self.failure.take()
     }
@@ -149,8 +149,8 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Syncs a file on a thread of its own while it is being written: the disk works while the reducer
-/// does, and little is left for the end. It ends when it is dropped.
+/// Syncs a file on a background thread while it is written, so that I/O overlaps with the reducer
+/// and the final sync is short. The thread exits on drop.
 #[derive(Debug)]
 struct Syncer {
     wake: SyncSender<()>,
@@ -178,7 +178,7 @@ impl Syncer {
         let _awake = self.wake.try_send(());
     }
 
-    /// Waits until all is on disk.
+    /// Waits until all data is durable.
     fn finish(self) -> io::Result<()> {
         drop(self.wake);
         let ended = self.thread.join();

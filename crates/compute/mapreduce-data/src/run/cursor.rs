@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::digest::Digest;
 use crate::run::format::{END_BYTES, HEADER_BYTES, Header, Kind, RunError, corrupt, decode_record};
 
-/// How many pairs, their bytes, their digest.
+/// The count, size and digest of some pairs.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Totals {
     pub(crate) records: u64,
@@ -37,20 +37,20 @@ enum Source {
 #[derive(Debug)]
 pub(crate) struct Cursor {
     source: Source,
-    /// The whole extent, where it is in memory.
+    /// The whole extent, if it is in memory.
     memory: Vec<u8>,
-    /// The block, where it isn't used in its place.
+    /// The current block, unless it is read in place.
     block: Vec<u8>,
     stored: Vec<u8>,
     in_place: bool,
-    /// In the extent, of the next header.
+    /// The offset of the next header in the extent.
     offset: u64,
     number: u32,
-    /// What is left of the block.
+    /// The pairs left in the block.
     left: u32,
-    /// Of the block within [`Cursor::data`].
+    /// The end of the block within [`Cursor::data`].
     end: usize,
-    /// Of the pair.
+    /// The offsets of the current pair's key and value, and of the next pair.
     key: usize,
     value: usize,
     next: usize,
@@ -78,12 +78,12 @@ impl Cursor {
         }
     }
 
-    /// Over an extent in memory.
+    /// A cursor over an extent in memory.
     pub(crate) fn in_memory(bytes: Vec<u8>, check: Check) -> Self {
         Self::new(Source::Memory, bytes, check)
     }
 
-    /// Over an extent in a file.
+    /// A cursor over an extent in a file.
     pub(crate) fn in_file(file: Arc<File>, start: u64, len: u64, check: Check) -> Self {
         Self::new(Source::File { file, start, len }, Vec::new(), check)
     }
@@ -112,7 +112,7 @@ impl Cursor {
         self.totals
     }
 
-    /// Goes to the next pair; false after the last.
+    /// Advances to the next pair; false after the last.
     #[inline]
     pub(crate) fn advance(&mut self) -> Result<bool, RunError> {
         if self.left == 0 && !self.next_block()? {
@@ -158,7 +158,7 @@ impl Cursor {
         Ok(true)
     }
 
-    /// Reads, checks and unpacks a block.
+    /// Reads, verifies and decompresses a block.
     fn load(
         &mut self,
         bytes: &[u8; HEADER_BYTES],
@@ -267,8 +267,7 @@ fn unpack(packed: &[u8], unpacked: usize, into: &mut Vec<u8>, at: u64) -> Result
     }
 }
 
-/// Reads an extent of `len` bytes from `body`, checks its blocks, and hands its bytes on as they
-/// come. The pairs are not looked at.
+/// Streams an extent of `len` bytes from `body`, verifying its blocks without parsing the pairs.
 pub(crate) fn verify(
     body: &mut dyn Read,
     len: u64,

@@ -39,7 +39,7 @@ pub(crate) enum Kind {
     End,
 }
 
-/// What stands before a block.
+/// A block header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Header {
     pub(crate) kind: Kind,
@@ -50,7 +50,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// With the checksum over itself and the block.
+    /// Encodes the header, with a checksum over it and the block.
     pub(crate) fn encode(&self, block: &[u8]) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let kind = match self.kind {
@@ -114,7 +114,7 @@ impl Header {
         Ok(header)
     }
 
-    /// Whether the checksum is right.
+    /// Verifies the checksum.
     pub(crate) fn check(bytes: &[u8; HEADER_BYTES], block: &[u8], at: u64) -> Result<(), RunError> {
         let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[..20]), block);
         if crc.to_le_bytes() != bytes[20..] {
@@ -140,8 +140,7 @@ fn encode_length(into: &mut Vec<u8>, mut length: usize) {
     into.push(length.to_le_bytes()[0]);
 }
 
-/// The pair at `at`: where its key starts, where its value starts, where it ends. `None` if it
-/// isn't whole.
+/// The offsets of the key, the value and the end of the pair at `at`; `None` if it is truncated.
 #[inline]
 pub(crate) fn decode_record(data: &[u8], at: usize) -> Option<(usize, usize, usize)> {
     let (key_len, at) = decode_length(data, at)?;

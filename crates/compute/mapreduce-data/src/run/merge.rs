@@ -10,8 +10,8 @@ const LONG: u128 = 9;
 /// The entry of an exhausted extent.
 const EXHAUSTED: u128 = u128::MAX;
 
-/// The first eight bytes of a key as a number in the order of keys; shorter keys are filled with
-/// zeros, so that equal numbers say nothing yet.
+/// The first eight bytes of a key as an order-preserving integer. Shorter keys are zero-padded, so
+/// equal prefixes do not imply equal keys.
 #[inline]
 pub(crate) fn prefix(key: &[u8]) -> u64 {
     if let Some(head) = key.first_chunk::<8>() {
@@ -45,7 +45,7 @@ pub(crate) struct MergeError {
     pub(crate) error: RunError,
 }
 
-/// All pairs of some extents by key, and for equal keys by the place of the extent.
+/// A k-way merge of extents by key. Ties are broken by the extent's index.
 #[derive(Debug)]
 pub(crate) struct Merge {
     cursors: Vec<Cursor>,
@@ -114,7 +114,7 @@ impl Merge {
         (self.tree[0] >> 64) as u64
     }
 
-    /// Leaves the least pair behind.
+    /// Advances past the least pair.
     #[inline]
     pub(crate) fn advance(&mut self) -> Result<(), MergeError> {
         let source = source_of(self.tree[0]);
@@ -132,7 +132,7 @@ impl Merge {
         Ok(())
     }
 
-    /// What became of the extents.
+    /// Returns the extents' cursors.
     pub(crate) fn into_cursors(self) -> Vec<Cursor> {
         self.cursors
     }

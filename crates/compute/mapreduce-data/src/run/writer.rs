@@ -10,9 +10,9 @@ use crate::limits::BLOCK_BYTES;
 use crate::run::format::{END_BYTES, HEADER_BYTES, Header, Kind, decode_record, encode_lengths};
 use crate::task::{Extent, ShuffleCompression};
 
-/// What is gathered before it is written.
+/// The size of the write buffer.
 const WRITE_BYTES: usize = 1 << 20;
-/// After a block that did not compress, so many are not tried.
+/// After an incompressible block, compression is skipped for this many.
 const BLOCKS_UNTRIED: u32 = 63;
 
 /// Writes extents, one after the other.
@@ -24,9 +24,9 @@ pub(crate) struct RunWriter<W> {
     /// Where in `buffer` the pairs of the block in progress start.
     block: usize,
     block_records: u32,
-    /// Of the block in progress.
+    /// The number of the block in progress.
     number: u32,
-    /// In the file, of the start of `buffer`.
+    /// The file offset of `buffer`.
     offset: u64,
     extent: Extent,
     compression: ShuffleCompression,
@@ -36,7 +36,8 @@ pub(crate) struct RunWriter<W> {
 }
 
 impl<W: Write> RunWriter<W> {
-    /// With `digests`, extents have those of their pairs; runs that do not leave the task need none.
+    /// With `digests`, each extent gets the digest of its pairs; runs that stay in the task need
+    /// none.
     pub(crate) fn new(sink: W, compression: ShuffleCompression, digests: bool) -> Self {
         let mut writer = Self {
             sink,
@@ -114,7 +115,7 @@ impl<W: Write> RunWriter<W> {
         Ok(())
     }
 
-    /// Whether the block in progress is better packed, which is then in `packed`.
+    /// Compresses the block in progress into `packed`. Returns whether that was worthwhile.
     fn pack(&mut self) -> bool {
         let block = &self.buffer[self.block..];
         let enough = match self.compression {
@@ -195,7 +196,7 @@ impl<W: Write> RunWriter<W> {
         Ok(core::mem::replace(&mut self.extent, next))
     }
 
-    /// Writes what is left.
+    /// Flushes the buffer.
     pub(crate) fn finish(mut self) -> io::Result<W> {
         self.buffer.truncate(self.buffer.len() - HEADER_BYTES);
         self.write_out()?;

@@ -1,5 +1,4 @@
-//! Command lines to words, as a shell does it: white space between words, quotes, backslashes.
-//! Nothing is expanded.
+//! Splits command lines into words as a shell does, with quotes and backslashes but no expansion.
 
 use crate::error::SpecError;
 

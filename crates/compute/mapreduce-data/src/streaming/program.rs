@@ -22,18 +22,18 @@ use crate::progress::Cancel;
 use crate::settings;
 use crate::streaming::report::{Errors, Report};
 
-/// Larger pipes mean fewer changes between the processes; the system may refuse.
+/// Larger pipes mean fewer context switches; the system may refuse the size.
 const PIPE_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;
-/// So often a pipe is read before the others get their turn.
+/// The limit on consecutive reads of one pipe, for fairness to the others.
 const READS: usize = 32;
-/// How often the cancellation is looked at while the program is silent.
+/// The interval of cancellation checks while the program is silent.
 const LOOK: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 50_000_000,
 };
 
-/// Takes what a program writes.
+/// Receives a program's output.
 pub(crate) trait Sink {
     fn line(&mut self, line: &[u8]) -> Result<(), Stopped>;
     fn count(&mut self, group: &str, name: &str, amount: i64);
@@ -47,9 +47,9 @@ pub(crate) struct Program {
     stdin: Option<ChildStdin>,
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
-    /// What is to be sent.
+    /// Input that has not been sent yet.
     pub(crate) input: Vec<u8>,
-    /// A line whose end has not come yet.
+    /// An incomplete line.
     partial: Vec<u8>,
     errors: Errors,
     /// Where standard error is saved.
@@ -66,12 +66,12 @@ impl fmt::Debug for Program {
     }
 }
 
-/// What is waited for.
+/// The condition to wait for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Until {
-    /// All input was taken (or the program closed it).
+    /// All input was written, or the program closed its standard input.
     Sent,
-    /// Both outputs have ended.
+    /// Standard output and standard error are both closed.
     Ended,
 }
 
@@ -130,12 +130,12 @@ impl Program {
         })
     }
 
-    /// Sends the input, and takes what comes meanwhile.
+    /// Sends the buffered input, and reads output meanwhile.
     pub(crate) fn pump(&mut self, sink: &mut dyn Sink) -> Result<(), UserError> {
         self.run(Until::Sent, sink)
     }
 
-    /// Ends the input, takes the rest, and waits for the program.
+    /// Closes the input, drains the output, and waits for the program to exit.
     pub(crate) fn finish(mut self, sink: &mut dyn Sink) -> Result<(), UserError> {
         self.stdin = None;
         self.run(Until::Ended, sink)?;
@@ -173,8 +173,8 @@ impl Program {
         log.write_all(&text[..text.len().min(room)])
     }
 
-    /// The outputs have ended, so the program is about to; one that lingers is looked at now and
-    /// then, so that the task can be cancelled.
+    /// Waits for the program to exit after it has closed its outputs. It polls, so that the task
+    /// can still be cancelled.
     fn wait(&mut self) -> Result<ExitStatus, UserError> {
         let mut backoff = Backoff::new(Duration::from_micros(50), Duration::from_millis(20));
         loop {
@@ -211,7 +211,7 @@ impl Program {
         }
     }
 
-    /// Waits until a pipe can be served, or it is time to look at the cancellation.
+    /// Waits until a pipe is ready, or the next cancellation check is due.
     fn wait_for_pipes(&self, more_input: bool) -> Result<(), UserError> {
         let mut pipes = Vec::with_capacity(3);
         if let Some(stdin) = self.stdin.as_ref().filter(|_| more_input) {
@@ -299,7 +299,7 @@ impl Drop for Program {
     }
 }
 
-/// Takes what came of the output; whole lines go to `sink`.
+/// Processes a chunk of output, and passes complete lines to `sink`.
 pub(crate) fn lines(
     partial: &mut Vec<u8>,
     bytes: &[u8],

@@ -13,11 +13,11 @@ pub(crate) enum Report<'a> {
     },
     /// `reporter:status:TEXT`
     Status(&'a str),
-    /// Anything else, also what only looks like a report.
+    /// Any other line, including a malformed report.
     Text,
 }
 
-/// Reads a line without its end.
+/// Parses a line without its terminator.
 pub(crate) fn parse(line: &[u8]) -> Report<'_> {
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     let Some(report) = line.strip_prefix(b"reporter:") else {
@@ -42,17 +42,17 @@ pub(crate) fn parse(line: &[u8]) -> Report<'_> {
     counter.unwrap_or(Report::Text)
 }
 
-/// Standard error as it comes: whole lines are read, the last of the text is kept.
+/// An incremental parser of standard error, which keeps the tail of the plain text.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Errors {
     partial: Vec<u8>,
     tail: Vec<u8>,
-    /// The start of the text that was no report.
+    /// The start of the text, without reports.
     pub(crate) head: Vec<u8>,
 }
 
 impl Errors {
-    /// Takes what came; `take` gets each whole line's report.
+    /// Processes a chunk; `take` receives each complete line's report.
     pub(crate) fn push(&mut self, bytes: &[u8], take: &mut dyn FnMut(Report<'_>)) {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.partial.extend_from_slice(piece);
@@ -63,7 +63,7 @@ impl Errors {
         }
     }
 
-    /// Takes the last line, which had no end.
+    /// Processes an unterminated last line.
     pub(crate) fn finish(&mut self, take: &mut dyn FnMut(Report<'_>)) {
         if !self.partial.is_empty() {
             self.end_line(take);
@@ -87,7 +87,7 @@ impl Errors {
         self.partial.clear();
     }
 
-    /// The end of the text that was no report.
+    /// The end of the text, without reports.
     pub(crate) fn tail(&self) -> String {
         let start = self.tail.len().saturating_sub(limits::STDERR_TAIL_BYTES);
         String::from_utf8_lossy(&self.tail[start..])

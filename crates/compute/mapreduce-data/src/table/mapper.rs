@@ -36,7 +36,7 @@ pub(crate) trait Rows {
     }
 }
 
-/// Makes pairs of rows.
+/// Maps rows to pairs.
 pub(crate) trait RowMapper {
     /// Maps one row, given its position in the split.
     fn map_row(

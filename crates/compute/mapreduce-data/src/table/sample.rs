@@ -156,7 +156,7 @@ pub(super) fn suggested_kind(cell: &Cell<'_>) -> Kind {
     }
 }
 
-/// What a file's own rows say about its first row.
+/// The evidence in a file's rows on whether the first one is a header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Evidence {
     /// It has text above a column of numbers or dates, or consecutive years above other values.

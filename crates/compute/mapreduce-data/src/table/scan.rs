@@ -43,7 +43,7 @@ struct File<'a> {
     format: Format,
     /// In CSV, the first row as names, with the types of the rows below it.
     columns: Vec<Column>,
-    /// Of CSV files that have a row.
+    /// The first row of a non-empty CSV file.
     first: Option<FirstRow>,
     /// Those of `columns` that hold formatted numbers or dates, and advice.
     formatted: Vec<(usize, String)>,

@@ -16,7 +16,7 @@ use crate::cli::serve::READY;
 use crate::error::{Context as _, Error};
 use crate::limits;
 
-/// A process that is kept alive until it is told to stop.
+/// A child process that is restarted until it is asked to stop.
 #[derive(Debug)]
 pub(crate) struct Supervised {
     stop: watch::Sender<bool>,
@@ -37,13 +37,13 @@ impl Supervised {
         self.stop.send_replace(true);
     }
 
-    /// Waits until it is not started again, without having been asked to stop.
+    /// Waits until the supervisor gives up restarting it.
     pub(crate) async fn given_up(&self) {
         self.stop.closed().await;
     }
 }
 
-/// A command of this very program.
+/// A command that runs this executable.
 fn command(program: &Program, words: &[String]) -> Result<Command, Error> {
     let exe = std::env::current_exe().context("cannot find this program")?;
     let mut command = Command::new(exe);
@@ -167,8 +167,8 @@ fn keep(
     Supervised { stop, task }
 }
 
-/// Waits for a process to end, and starts it again unless it was asked to stop or ended by itself,
-/// with an error, `errors_max` times in a row.
+/// Restarts a process whenever it exits, unless it was asked to stop or has exited with an error
+/// `errors_max` times in a row.
 async fn supervise(
     name: String,
     mut child: Child,
@@ -218,13 +218,13 @@ async fn supervise(
     tracing::error!(name, "the process exited too often; not restarting it");
 }
 
-/// Waits until the process is to stop.
+/// Waits for a stop request.
 async fn told(asked: &mut watch::Receiver<bool>) {
     // An error means that the sender is gone: that is a request too.
     let _request = asked.wait_for(|asked| *asked).await.is_ok();
 }
 
-/// Removes a directory of `run`'s own.
+/// Removes one of `run`'s temporary directories.
 pub(crate) fn remove(dir: &PathBuf) {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

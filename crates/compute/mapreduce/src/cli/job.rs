@@ -294,7 +294,7 @@ fn locate_input(input: &str) -> Result<String, Error> {
     located(input)
 }
 
-/// An input or output as every process finds it: paths become absolute, URLs stay.
+/// Makes an input or output path absolute; URLs are unchanged.
 fn located(input: &str) -> Result<String, Error> {
     if input.contains("://") {
         return Ok(input.to_owned());

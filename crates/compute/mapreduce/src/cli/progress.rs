@@ -8,9 +8,9 @@ use mapreduce_core::{StageView, View};
 
 use crate::spec::Status;
 
-/// Between two lines where there is no terminal.
+/// The interval between progress lines without a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(2);
-/// Parts of a task on a bar.
+/// A bar's resolution, in steps per task.
 const PARTS: f64 = 1000.0;
 
 /// Where progress is shown.
@@ -27,15 +27,15 @@ pub(crate) enum Display {
     },
 }
 
-/// A stage on a terminal.
+/// A stage's progress bar.
 #[derive(Debug)]
 pub(crate) struct Bar {
     bar: ProgressBar,
-    /// When its first task was given out.
+    /// When its first task was assigned.
     began: Option<Instant>,
     /// How long it has run.
     took: Duration,
-    /// The most that was seen: a task that was just done is in no count for a moment.
+    /// The maximum so far: a task that has just finished is briefly missing from the counts.
     records: u64,
     bytes: u64,
 }

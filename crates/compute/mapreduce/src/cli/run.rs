@@ -299,7 +299,7 @@ async fn follow(client: &mut Client, job: &str) -> Result<Status, Error> {
     status
 }
 
-/// Says how it went.
+/// Reports the job's outcome.
 fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<ExitCode, Error> {
     match &status.summary.state {
         State::Ended(Outcome::Succeeded) => {

@@ -10,20 +10,20 @@ use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
 use crate::spec::random;
 
-/// Directories that are gone after [`Scratch::leave`].
+/// Directories that [`Scratch::leave`] removes.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     pub(crate) state: PathBuf,
     pub(crate) work: PathBuf,
-    /// What was created for them, the innermost first; goes if it is empty.
+    /// The parent directories that were created, innermost first; removed if empty.
     made: Vec<PathBuf>,
-    /// Of an output directory: keeps other runs out, as long as this process lives.
+    /// The lock on an output directory, which excludes other runs while this process lives.
     lock: Lock,
 }
 
 impl Scratch {
-    /// In the output directory, whose disk has to have room anyway; else in `dir`, which is the
-    /// system's directory for temporary files if none is named.
+    /// Creates the directories in the output directory, whose disk needs the space anyway;
+    /// otherwise in `dir`, by default the system's temporary directory.
     pub(crate) fn take(storage: &dyn Storage, dir: Option<&Path>) -> Result<Self, Error> {
         let mut made = Vec::new();
         let mut place = None;
@@ -72,7 +72,7 @@ impl Scratch {
         matches!(self.lock, Lock::Held(_))
     }
 
-    /// Removes it all.
+    /// Removes the directories.
     pub(crate) fn leave(self) {
         children::remove(&self.state);
         children::remove(&self.work);
@@ -83,7 +83,7 @@ impl Scratch {
     }
 }
 
-/// What keeps other runs out.
+/// The lock that excludes other runs.
 #[derive(Debug)]
 enum Lock {
     /// The output isn't a directory, or is in a file system without locks.

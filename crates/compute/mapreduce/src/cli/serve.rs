@@ -19,7 +19,7 @@ use crate::coordinator::{self, CoordinatorConfig};
 use crate::error::{Context as _, Error};
 use crate::worker::{self, WorkerConfig};
 
-/// What a coordinator's line begins with when it listens.
+/// The prefix of the line that a coordinator prints once it listens.
 pub(crate) const READY: &str = "ready";
 
 /// Arguments of `coordinator`.
@@ -189,7 +189,7 @@ pub(crate) fn cpus() -> u32 {
         .unwrap_or(1)
 }
 
-/// Waits until the parent closes our standard input, by intent or by its death.
+/// Waits until the parent closes our standard input or dies.
 async fn parent_gone(as_child: bool) {
     if !as_child {
         return std::future::pending().await;

@@ -175,7 +175,7 @@ pub(crate) fn verify(args: &VerifyArgs) -> Result<ExitCode, Error> {
     })
 }
 
-/// Some of them: there may be thousands.
+/// Lists the first few inputs, as there may be thousands.
 fn list_inputs(what: &str, lines: &[String]) {
     const SHOWN_MAX: usize = 10;
     if lines.is_empty() {
@@ -190,7 +190,7 @@ fn list_inputs(what: &str, lines: &[String]) {
     }
 }
 
-/// What a job that succeeded did.
+/// The summary of a successful job.
 pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     say!(
         "job {} ({}) succeeded in {:.2} s",
@@ -235,7 +235,7 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     }
 }
 
-/// Prints what the receipt does not say.
+/// Prints the diagnostics that the receipt lacks.
 fn diagnostics(job: &str, output: &str) -> Result<(), Error> {
     let storage = storage::open(output)?;
     let logs = publish::logs(job);

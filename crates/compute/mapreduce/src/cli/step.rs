@@ -1,4 +1,4 @@
-//! The arguments that say what one job of a chain does.
+//! The arguments that define one job of a chain.
 
 use std::path::PathBuf;
 

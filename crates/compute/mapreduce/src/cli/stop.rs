@@ -4,18 +4,17 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::{Context as _, Error};
 
-/// What a terminal, a service manager or a batch system sends to a command that is to end: Ctrl-C,
-/// SIGTERM, and SIGHUP where the terminal is gone.
+/// The termination signals: SIGINT (Ctrl-C), SIGTERM and SIGHUP.
 #[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    /// None under `nohup`, which asks to go on.
+    /// `None` under `nohup`, which ignores SIGHUP.
     hangup: Option<Signal>,
 }
 
 impl Signals {
-    /// From now on they no longer end the process by themselves.
+    /// Installs the handlers, so that the signals no longer terminate the process.
     pub(crate) fn listen() -> Result<Self, Error> {
         let listen = |kind| signal(kind).context("cannot listen to signals");
         let hangup = SignalKind::hangup();
@@ -30,7 +29,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one; returns its name.
+    /// Waits for the next signal, and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
         let hangup = async {
             match &mut self.hangup {
@@ -46,7 +45,7 @@ impl Signals {
     }
 }
 
-/// Whether this process was started with a signal ignored, as far as the system tells.
+/// Whether this process was started with a signal ignored, as far as the system reports it.
 fn is_ignored(kind: SignalKind) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

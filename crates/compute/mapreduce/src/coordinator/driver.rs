@@ -27,7 +27,7 @@ use crate::spec::{JobRequest, JobSpec, State, Status, Summary};
 use crate::wire::encode;
 use crate::wire::v1::{Envelope, Hello, SideFile, coordinator_message};
 
-/// What happens to a coordinator.
+/// An input to the event loop.
 #[derive(Debug)]
 pub(crate) enum Input {
     Connected {
@@ -88,9 +88,9 @@ pub(crate) struct Overview {
 /// Why the loop ended.
 #[derive(Debug)]
 pub(crate) enum End {
-    /// Another coordinator took over: nothing is lost, it carries on.
+    /// Another coordinator took over, and continues the jobs.
     Replaced,
-    /// It can't go on.
+    /// A fatal error.
     Failed(Error),
 }
 
@@ -111,7 +111,7 @@ pub(crate) struct Driver {
     inputs: mpsc::Sender<Input>,
     clock: tokio::time::Instant,
     peers: BTreeMap<WorkerId, Peer>,
-    /// Of all workers that were ever seen: reduces ask for output of those that are away.
+    /// The addresses of all workers ever seen: reduces may fetch from disconnected ones.
     addresses: BTreeMap<WorkerId, String>,
     jobs: BTreeMap<String, watch::Sender<Status>>,
     queue: VecDeque<String>,
@@ -119,7 +119,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Reads what the store holds. Jobs that had not ended are carried on.
+    /// Loads the jobs from the store. Unfinished ones are resumed.
     pub(crate) async fn open(
         store: Store,
         registry: Registry,
@@ -163,7 +163,7 @@ impl Driver {
         self.jobs.insert(id, watch::Sender::new(status));
     }
 
-    /// Runs until the coordinator is replaced, or can't go on.
+    /// Runs until the coordinator is deposed or fails.
     pub(crate) async fn run(mut self, mut inputs: mpsc::Receiver<Input>) -> End {
         let Err(end) = self.serve(&mut inputs).await;
         end
@@ -368,7 +368,7 @@ impl Driver {
         self.peers.insert(id, peer);
     }
 
-    /// Tells a worker that came back which of its jobs are over.
+    /// Tells a reconnected worker which of its jobs have ended.
     fn close_others(&self, peer: &Peer) {
         let jobs: Vec<String> = peer.held.keys().cloned().collect();
         for job in jobs {
@@ -421,7 +421,7 @@ impl Driver {
         }
     }
 
-    /// Looks at the inputs, on another thread.
+    /// Plans a job's inputs on another thread.
     fn plan(
         &self,
         request: JobRequest,
@@ -459,7 +459,7 @@ impl Driver {
         let _gone = reply.send(result);
     }
 
-    /// Keeps a job. One that can't be kept is its client's trouble and no other job's.
+    /// Stores a job. A failure is returned to its client and affects no other job.
     async fn accept(&mut self, spec: JobSpec) -> Result<String, Error> {
         if self.jobs.contains_key(&spec.id) {
             return Ok(spec.id);
@@ -587,7 +587,7 @@ impl Driver {
     }
 }
 
-/// Ends a job's claim on an output that it will not publish.
+/// Releases a job's claim on an output that it will not publish.
 async fn give_back(spec: &JobSpec) {
     let (job, output) = (spec.id.clone(), spec.request.output.clone());
     let released = tokio::task::spawn_blocking(move || {

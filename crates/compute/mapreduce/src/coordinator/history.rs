@@ -22,42 +22,42 @@ use crate::{limits, timeline};
 /// An entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// Milliseconds since 1970.
+    /// The time, in Unix milliseconds.
     pub(crate) at: u64,
     pub(crate) what: What,
 }
 
-/// What happened.
+/// The content of an entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum What {
-    /// A coordinator began.
+    /// A coordinator opened the job.
     Opened(u64),
     /// A worker's name.
     Named(String, String),
     /// An event of the job.
     Event(Event),
-    /// The end, in words.
+    /// The job's outcome, as text.
     Ended(String),
 }
 
-/// The history of a job that runs.
+/// The history of a running job.
 #[derive(Debug)]
 pub(crate) struct History {
     storage: Arc<dyn Storage>,
     /// The names of the history and of the timeline in the output.
     names: [&'static str; 2],
-    /// Where it is written: in its place, or in `scratch` if that is an object store.
+    /// The local file: in the output, or in `scratch` if the output is in an object store.
     path: PathBuf,
     scratch: PathBuf,
     file: Option<File>,
-    /// Since when the place lacks something.
+    /// Since when the uploaded copy has been out of date.
     behind: Option<Instant>,
     delivery: Option<JoinHandle<()>>,
 }
 
 impl History {
-    /// Goes on where an earlier coordinator ended.
+    /// Opens the history, appending to that of an earlier coordinator.
     pub(crate) fn open(storage: Arc<dyn Storage>, scratch: PathBuf) -> Self {
         let names = publish::diagnostics(&*storage).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot look for an earlier history");
@@ -100,7 +100,8 @@ impl History {
         self.behind.get_or_insert_with(Instant::now);
     }
 
-    /// Sends it to an object store now and then, for those who look and for a successor elsewhere.
+    /// Uploads it to the object store periodically, for readers and for a successor on another
+    /// host.
     pub(crate) fn on_timeout(&mut self) {
         let is_late = self
             .behind
@@ -117,7 +118,7 @@ impl History {
         }));
     }
 
-    /// Ends it: puts it in its place, with a picture.
+    /// Completes the history, and stores it in the output with its timeline.
     pub(crate) async fn close(mut self, how: String, is_published: bool) {
         self.add(What::Ended(how));
         if let Some(delivery) = self.delivery.take()
@@ -177,7 +178,7 @@ fn deliver(storage: &dyn Storage, name: &str, draft: &Path) {
     }
 }
 
-/// What happened in a job, whether it runs or not.
+/// Reads the history of a running or finished job.
 pub(crate) fn find(storage: &dyn Storage, scratch: &Path) -> Result<Vec<Entry>, Error> {
     let [name, _] = publish::diagnostics(storage)?;
     let path = storage.draft(name, scratch);
@@ -205,7 +206,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<Entry>> {
     entries(BufReader::new(File::open(path)?))
 }
 
-/// A torn last line is left out.
+/// Parses the entries, ignoring a torn last line.
 fn entries(file: impl BufRead) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for line in file.lines() {
@@ -217,7 +218,7 @@ fn entries(file: impl BufRead) -> io::Result<Vec<Entry>> {
 }
 
 impl Entry {
-    /// For people; `start` is the first entry's time.
+    /// Formats the entry for display; `start` is the first entry's time.
     pub(crate) fn line(&self, start: u64) -> String {
         let seconds = self.at.saturating_sub(start) / 1000;
         let millis = self.at.saturating_sub(start) % 1000;

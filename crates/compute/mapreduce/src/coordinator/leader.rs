@@ -14,13 +14,13 @@ use crate::wire;
 
 const KEY: &[u8] = b"mr/leader";
 
-/// One who would lead.
+/// A candidate in the leader election.
 #[derive(Debug)]
 pub(crate) struct Leader {
     store: Store,
     clock: time::Instant,
     leadership: Leadership,
-    /// Since when the store has given no answer, and what it said.
+    /// Since when the store has been failing, and its error.
     failing: Option<(time::Instant, Error)>,
 }
 
@@ -59,7 +59,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Says again and again that this one leads; returns why when it doesn't any more.
+    /// Keeps renewing the lease. Returns the reason once leadership is lost.
     pub(crate) async fn keep(mut self) -> Error {
         // On a task of its own, because the caller may be busy; it ends with this future.
         let mut tasks = JoinSet::new();
@@ -79,7 +79,7 @@ impl Leader {
         }
     }
 
-    /// Waits for the next question, asks it, and takes in the answer.
+    /// Waits until the next request is due, sends it, and processes the reply.
     async fn turn(&mut self) -> Option<Answer> {
         if let Some(at) = self.leadership.poll_timeout() {
             sleep(at.since(now(self.clock))).await;

@@ -23,7 +23,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// The slots that each of so many running jobs may use. It is rounded up, so that a new job
+    /// The slots that each of `jobs` running jobs may use. It is rounded up, so that a new job
     /// starts at once even if long tasks occupy the worker.
     pub(crate) fn share(&self, jobs: usize) -> u32 {
         self.hello
@@ -31,7 +31,7 @@ impl Peer {
             .div_ceil(u32::try_from(jobs.max(1)).unwrap_or(u32::MAX))
     }
 
-    /// Introduces the worker to a job, unless it is too old to run jobs of that format.
+    /// Registers the worker with a job, unless it is too old to run jobs of that format.
     pub(crate) fn register(
         &self,
         job: &mut Job,

@@ -16,7 +16,7 @@ use crate::spec::{JobRequest, JobSpec, MapInput, new_id, wall_ms};
 use crate::wire::v1::SideFile;
 use crate::{limits, side_files};
 
-/// Looks at a job's inputs and makes its output directory ready.
+/// Plans a job's inputs and prepares its output directory.
 pub(crate) fn plan(
     mut request: JobRequest,
     files: &[SideFile],
@@ -128,7 +128,7 @@ fn find_inputs(request: &JobRequest) -> Result<Vec<Split>, Error> {
     })
 }
 
-/// A job that replaced what is in its output would remove its own input first.
+/// Refuses an input that is inside the output, which overwriting would delete.
 fn refuse_own_output(storage: &dyn Storage, splits: &[Split]) -> Result<(), Error> {
     let output = storage.location();
     // Thousands of files are in a few folders.

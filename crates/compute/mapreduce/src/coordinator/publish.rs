@@ -36,15 +36,15 @@ pub(crate) const PENDING_TIMELINE: &str = "_kontiki/pending/timeline.svg";
 /// Holds a folder for each job, with the standard error of its programs.
 const LOGS: &str = "_kontiki/logs";
 const ATTEMPTS: &str = "_kontiki/attempts";
-/// Holds the name of the job that may write here, for as long as it may.
+/// Holds the name of the job that has claimed this output, until it is released.
 const CLAIM: &str = "_kontiki/attempts/job";
 const OUTPUT_PREFIX: &str = "mr-out-";
 /// The extension of Parquet output files. Their digest is that of their bytes, not of lines.
 pub(crate) const PARQUET: &str = ".parquet";
-/// The kind of jobs that end with the command that started them, as their names say.
+/// The id prefix of jobs that end with the command that started them.
 pub(crate) const RUN: &str = "run";
 
-/// What readers trust.
+/// The authoritative list of output files.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) format: u32,
@@ -56,14 +56,14 @@ pub(crate) struct Manifest {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct OutputFile {
     pub(crate) name: String,
-    /// What the attempt called it.
+    /// The attempt's name for the file.
     pub(crate) attempt_file: String,
     pub(crate) bytes: u64,
     pub(crate) records: u64,
     pub(crate) digest: String,
 }
 
-/// What the job read: the receipt has no names.
+/// The job's inputs, whose names the receipt lacks.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Inputs {
     pub(crate) format: u32,
@@ -71,7 +71,7 @@ pub(crate) struct Inputs {
     /// The columns that the digests of Parquet files cover, unless they cover all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) columns: Option<Vec<String>>,
-    /// Of each map, in order.
+    /// The input of each map, in order.
     pub(crate) maps: Vec<Input>,
 }
 
@@ -81,12 +81,12 @@ pub(crate) struct Input {
     pub(crate) split: MapInput,
     /// As in the receipt.
     pub(crate) read: Tally,
-    /// Of several files: a number for each that changes with its records.
+    /// For several files: a checksum of each file's records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) marks: Vec<u32>,
 }
 
-/// What an attempt calls its file: no two write the same.
+/// The unique name of an attempt's file.
 pub(crate) fn attempt_file(
     job: &str,
     function: &FunctionSpec,
@@ -101,7 +101,7 @@ pub(crate) fn attempt_file(
     format!("{job}-{task}-{attempt}{extension}")
 }
 
-/// Where that file is.
+/// The path of that file.
 pub(crate) fn attempt_path(file: &str) -> String {
     format!("{ATTEMPTS}/{file}")
 }
@@ -137,7 +137,7 @@ fn keep_logs_of(storage: &dyn Storage, job: Option<&str>) -> Result<(), StorageE
     others.try_for_each(|other| storage.remove_folder(&logs(&other)))
 }
 
-/// Whether a name beside `_kontiki` is of a job's output.
+/// Whether a name beside `_kontiki` belongs to a job's output.
 pub(crate) fn is_output(name: &str) -> bool {
     name.starts_with(OUTPUT_PREFIX)
 }
@@ -154,7 +154,7 @@ pub(crate) fn not_empty(location: &str) -> Error {
         .hint("choose another --output, or add --overwrite to replace what is there")
 }
 
-/// Makes a place ready for a job's output.
+/// Prepares and claims a job's output location.
 pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Result<(), Error> {
     let location = storage.location();
     let has_output = has_output(storage)?;
@@ -195,14 +195,14 @@ pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Resu
     claim(storage, job)
 }
 
-/// Whether a job may be called so: files and keys of the store get the name.
+/// Whether this is a valid job id. Ids appear in file names and store keys.
 pub(crate) fn is_id(id: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     (1..=32).contains(&id.len()) && id.bytes().all(is_plain)
 }
 
-/// Clears a directory that a `run` left unfinished, and says whether one had. Only for who holds
-/// the directory's lock: every `run` holds it as long as it lives, and its job ends with it.
+/// Clears a directory that a `run` left unfinished, and returns whether it did. The caller must
+/// hold the directory's lock: every `run` holds it while it lives, and its job ends with it.
 pub(crate) fn take_over(storage: &dyn Storage) -> Result<bool, Error> {
     let Some(job) = claimant(storage)?.filter(|job| job.starts_with(RUN)) else {
         return Ok(false);
@@ -231,7 +231,7 @@ pub(crate) fn abandon(storage: &dyn Storage, job: &str) -> Result<(), Error> {
     Ok(release(storage)?)
 }
 
-/// Takes a place for a job, and makes sure that only one can.
+/// Claims an output for a job, exclusively.
 fn claim(storage: &dyn Storage, job: &str) -> Result<(), Error> {
     let location = storage.location();
     // It may have existed by an earlier try of this very request.
@@ -256,14 +256,14 @@ fn claim(storage: &dyn Storage, job: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The job that may write here.
+/// The job that has claimed this output.
 pub(crate) fn claimant(storage: &dyn Storage) -> Result<Option<String>, StorageError> {
     let found = read(storage, CLAIM)?;
     Ok(found.map(|job| String::from_utf8_lossy(&job).into_owned()))
 }
 
-/// Ends a job's claim, and removes what attempts left. Who comes later finds no claim, and removes
-/// what it has written itself.
+/// Releases a job's claim, and removes the attempts' files. A late attempt finds no claim, and
+/// removes its own file.
 pub(crate) fn release(storage: &dyn Storage) -> Result<(), StorageError> {
     storage.remove(&[CLAIM])?;
     storage.remove_folder(ATTEMPTS)
@@ -307,8 +307,8 @@ fn clear(storage: &dyn Storage) -> Result<(), Error> {
     Ok(release(storage)?)
 }
 
-/// Publishes; may be called again after a crash, and by two coordinators at once. While an object
-/// store can't be reached, it is tried again.
+/// Publishes the output. Idempotent after a crash, and safe for two concurrent coordinators.
+/// Retries while an object store is unreachable.
 pub(crate) fn publish(
     storage: &dyn Storage,
     job: &str,
@@ -413,7 +413,7 @@ fn commit(storage: &dyn Storage, job: &str, manifest: &[u8]) -> Result<(), Stora
     Ok(())
 }
 
-/// What was read. The files' marks leave the receipt: they are of use beside the names.
+/// Builds the list of inputs, and moves the files' checksums from the receipt to their names.
 fn inputs_of(
     job: &str,
     splits: Vec<MapInput>,
@@ -443,7 +443,7 @@ fn inputs_of(
     }
 }
 
-/// One map a line: thousands of files would be as many lines, with most of it white space.
+/// Writes one map per line; pretty-printing thousands of files would be mostly whitespace.
 fn write_inputs(inputs: &Inputs) -> serde_json::Result<Vec<u8>> {
     let job = serde_json::to_string(&inputs.job)?;
     let mut text = format!("{{\"format\":{},\"job\":{job},", inputs.format).into_bytes();
@@ -495,7 +495,7 @@ fn read(storage: &dyn Storage, name: &str) -> Result<Option<Vec<u8>>, StorageErr
     }
 }
 
-/// What a file says, if it exists.
+/// Reads a JSON file, if it exists.
 pub(crate) fn read_json<T: DeserializeOwned>(
     storage: &dyn Storage,
     name: &str,

@@ -26,9 +26,10 @@ use crate::wire::{decode, encode};
 /// The services of a coordinator.
 #[derive(Debug)]
 pub(crate) struct Service {
-    /// The loop that leads, while this coordinator does.
+    /// The event loop, while this coordinator leads.
     leading: watch::Receiver<Option<mpsc::Sender<Input>>>,
-    /// How long to wait for that: an own store opens soon, another coordinator may lead for long.
+    /// How long to wait for it: an embedded store opens soon, but another coordinator may keep
+    /// leading.
     leader_timeout: Duration,
     /// The directory for histories before they are uploaded to an object store.
     scratch: PathBuf,
@@ -49,7 +50,7 @@ impl Service {
         }
     }
 
-    /// The loop that leads. Waits a moment for the store to be open; a standby says no.
+    /// Returns the event loop, waiting briefly for the store to open. A standby returns an error.
     async fn leading(&self) -> Result<mpsc::Sender<Input>, Status> {
         let mut leading = self.leading.clone();
         let wait = async {
@@ -238,7 +239,7 @@ impl Coordinator for Service {
     }
 }
 
-/// Passes on what a worker says until its connection ends.
+/// Forwards a worker's messages until its connection closes.
 async fn listen(
     inputs: mpsc::Sender<Input>,
     mut messages: Streaming<WorkerMessage>,

@@ -1,9 +1,9 @@
-//! What the coordinator keeps in the store, and under which keys.
+//! The coordinator's persistent state and its key layout.
 //!
 //! ```text
 //! mr/job/ID            a summary: the list of jobs is the list of these keys
-//! mr/spec/ID           what the job is
-//! mr/log/ID/SEQ        its journal, a batch each
+//! mr/spec/ID           the job's specification
+//! mr/log/ID/SEQ        its journal, one batch per key
 //! ```
 
 use kv::store::{Expected, Store, StoreError};
@@ -16,11 +16,11 @@ use crate::limits;
 use crate::spec::{JobSpec, Summary};
 use crate::wire;
 
-/// What became of a batch.
+/// The outcome of a journal append.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Written {
     Durable,
-    /// Its place holds another's.
+    /// The position holds another coordinator's batch.
     Taken,
 }
 
@@ -51,7 +51,8 @@ impl State {
         self.put(&key, &wire::encode(spec)?).await
     }
 
-    /// One writer, and the same value again: a repetition changes nothing.
+    /// Writes with retries, which are idempotent: the key has one writer, and the value is the
+    /// same.
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), Error> {
         let mut last = None;
         for _ in 0..limits::STORE_TRIES_MAX {
@@ -116,7 +117,7 @@ impl State {
         Ok(batches)
     }
 
-    /// Makes a batch durable at its place if nothing is there.
+    /// Durably writes a batch at a journal position, if that is empty.
     pub(crate) async fn append(&self, id: &str, seq: u64, batch: &Batch) -> Result<Written, Error> {
         let key = log_key(id, seq);
         let value = wire::encode(batch)?;
@@ -167,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    /// What commit `fc7205b` kept of a job with three maps, of which one was done.
+    /// The state that commit `fc7205b` stored for a job with three maps, one of them done.
     #[test]
     fn a_job_that_an_earlier_program_began_is_carried_on() {
         let spec = include_bytes!("../../tests/released/spec.json");

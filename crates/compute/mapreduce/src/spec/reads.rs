@@ -52,7 +52,7 @@ enum Written {
     Several(Vec<Run>),
 }
 
-/// Files that have all but their names and lengths in common.
+/// Files that differ only in name and length.
 #[derive(Deserialize, Serialize)]
 struct Run {
     /// What they have in common. Its location is their folder, and its length is 0 where each file is
@@ -87,7 +87,7 @@ impl TryFrom<Written> for MapInput {
     }
 }
 
-/// A split without what is its own.
+/// A split's shared fields, without its file name and length.
 fn like(split: &Split) -> Split {
     Split {
         location: String::new(),

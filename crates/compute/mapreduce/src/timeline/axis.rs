@@ -1,9 +1,9 @@
-//! A time axis that people can read: round steps, each with its unit.
+//! A time axis with round steps and units.
 
-/// The most marks on an axis, besides the one at its start.
+/// The limit on ticks, besides the one at the origin.
 const MARKS_MAX: f64 = 10.0;
 
-/// A unit, and the steps in it that people count in.
+/// A time unit and its round steps.
 struct Unit {
     name: &'static str,
     millis: f64,
@@ -33,7 +33,7 @@ const UNITS: [Unit; 4] = [
     },
 ];
 
-/// Where marks stand on an axis of so many milliseconds, and what they say.
+/// The positions and labels of the ticks on an axis of `millis` milliseconds.
 pub(super) fn marks(millis: f64) -> Vec<(f64, String)> {
     let all = UNITS
         .iter()

@@ -1,4 +1,4 @@
-//! The timeline as an SVG that any browser shows.
+//! Renders the timeline as SVG.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Arguments, Write as _};
@@ -9,17 +9,17 @@ use crate::coordinator::history::{Entry, What};
 use crate::timeline::{Bar, axis, bars, rows};
 
 const WIDTH: f64 = 1_200.0;
-/// Where the time begins, to the right of the workers' names.
+/// The x coordinate of the time origin, to the right of the workers' names.
 const LEFT: f64 = 150.0;
 const RIGHT: f64 = 40.0;
 const ROW: f64 = 24.0;
 const TOP: f64 = 112.0;
-/// Between two workers.
+/// The gap between two workers.
 const GAP: f64 = 8.0;
-/// What a letter takes, roughly.
+/// The approximate width of a character.
 const LETTER: f64 = 6.2;
 
-/// What a bar can mean: its colour, its word in the legend.
+/// A bar's category, which determines its colour and legend entry.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Kind {
     Map,
@@ -49,7 +49,7 @@ impl Kind {
         }
     }
 
-    /// Told apart also by those who see no red or no green.
+    /// Its colour, distinguishable with red-green colour blindness.
     pub(super) const fn colour(self) -> &'static str {
         match self {
             Self::Map => "#0072b2",
@@ -75,7 +75,7 @@ impl Kind {
 
 struct Picture {
     svg: String,
-    /// The first moment, and pixels for each millisecond from there.
+    /// The start time, and the scale in pixels per millisecond.
     start: u64,
     scale: f64,
 }
@@ -147,7 +147,7 @@ impl Picture {
         ));
     }
 
-    /// Only what is in the picture.
+    /// Draws the legend for the kinds that occur.
     #[expect(clippy::cast_precision_loss, reason = "pixels")]
     fn legend(&mut self, bars: &[Bar]) {
         let kinds: BTreeSet<Kind> = bars.iter().map(Kind::of).collect();
@@ -283,7 +283,7 @@ fn counted(count: usize, what: &str) -> String {
     }
 }
 
-/// As much of a name as has room before the bars.
+/// Truncates a name to fit before the bars.
 fn shortened(name: &str) -> String {
     const LETTERS_MAX: usize = 20;
     if name.chars().count() <= LETTERS_MAX {

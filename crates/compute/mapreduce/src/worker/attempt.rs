@@ -20,7 +20,7 @@ use crate::spec::{Details, MapInput};
 use crate::worker::fetch::Extents;
 use crate::worker::outputs::Output;
 
-/// What an attempt needs.
+/// The inputs of an attempt.
 #[derive(Debug)]
 pub(crate) struct Work {
     pub(crate) job_id: String,
@@ -29,7 +29,7 @@ pub(crate) struct Work {
     pub(crate) details: Details,
     /// For a map.
     pub(crate) reads: Option<MapInput>,
-    /// Of maps, as far as sources are known.
+    /// The job's number of maps.
     pub(crate) maps: u32,
     pub(crate) dir: PathBuf,
     pub(crate) progress: Arc<Progress>,
@@ -46,7 +46,7 @@ pub(crate) enum Ended {
     Cancelled,
 }
 
-/// Executes an attempt. Whatever the job's code does, this returns.
+/// Executes an attempt. Returns even if the job's code fails or panics.
 pub(crate) fn execute(mut work: Work) -> Ended {
     let extents = work.extents.take();
     let outcome = catch_unwind(AssertUnwindSafe(|| {
@@ -121,13 +121,12 @@ fn failure(error: &TaskError, work: &Work) -> Failure {
     }
 }
 
-/// A built-in job does the same with the same record wherever it runs; what user code does
-/// may depend on the machine.
+/// Whether the job is built in, and so treats a record alike on every machine. User code may not.
 const fn is_builtin(work: &Work) -> bool {
     matches!(work.details.function, FunctionSpec::Builtin { .. })
 }
 
-/// What the functions said, and of what: people look for a line in a file.
+/// Describes a failure of user code, with the file and line of its record if they are known.
 fn user_failure(record: Option<u64>, source: &UserError, work: &Work) -> Failure {
     let splits = work.reads.as_ref().map_or(&[][..], MapInput::splits);
     // A program has read on by the time in which it ends: which record it was is not known.

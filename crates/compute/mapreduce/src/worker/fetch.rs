@@ -29,7 +29,7 @@ use crate::wire::v1::shuffle_client::ShuffleClient;
 use crate::worker::outputs::{Outputs, attempt_dir, worker_dir};
 use crate::worker::session::FromAttempt;
 
-/// Where the maps' outputs are; changes when one is executed again.
+/// The locations of the maps' outputs; updated when a map is rerun.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
     by_map: Mutex<BTreeMap<u32, (Source, String)>>,
@@ -50,7 +50,7 @@ impl Sources {
         by_map.get(&map).cloned()
     }
 
-    /// Waits until a map's output is another attempt's.
+    /// Waits until a map's output comes from a different attempt.
     async fn replaced(&self, map: u32, attempt: AttemptId) {
         loop {
             // Before the look: what changes in between is not missed.
@@ -97,7 +97,7 @@ impl Channels {
     }
 }
 
-/// What a fetching task needs.
+/// The state of one reduce's fetches.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetcher {
     pub(crate) me: WorkerId,
@@ -115,7 +115,7 @@ pub(crate) struct Fetcher {
     pub(crate) news: mpsc::Sender<FromAttempt>,
 }
 
-/// An extent that is here.
+/// A fetched extent.
 #[derive(Debug)]
 pub(crate) enum Delivery {
     Extent {
@@ -138,7 +138,7 @@ pub(crate) enum Kept {
 }
 
 impl Fetcher {
-    /// Starts fetching; what arrives comes out of the source.
+    /// Starts fetching, and returns the source that yields the extents as they arrive.
     pub(crate) fn start(self, runtime: &tokio::runtime::Handle) -> Extents {
         let (sender, receiver) = mpsc::channel(limits::FETCHES_MAX);
         runtime.spawn(self.fetch_all(sender));
@@ -178,8 +178,7 @@ impl Fetcher {
         }
     }
 
-    /// Fetches one extent, from the worker that has it, until it is here or the attempt is
-    /// cancelled.
+    /// Fetches one extent from its worker, retrying until it succeeds or the attempt is cancelled.
     async fn fetch_one(&self, map: u32) -> Option<Delivery> {
         let mut backoff = Backoff::new(limits::FETCH_BACKOFF.0, limits::FETCH_BACKOFF.1);
         while !self.cancel.is_cancelled() {
@@ -269,7 +268,7 @@ impl Fetcher {
         File::open(dir.join(MAP_OUTPUT_FILE)).ok()
     }
 
-    /// This worker's own output needs no network.
+    /// Opens this worker's own output, without the network.
     fn open_own(&self, source: &Source) -> Result<(Extent, Kept), Trouble> {
         let key = (self.job.clone(), source.attempt);
         match self.outputs.open(&key, self.partition) {
@@ -284,11 +283,11 @@ impl Fetcher {
     }
 }
 
-/// Whose fault it is that an extent is not here.
+/// The side on which a fetch failed.
 enum Trouble {
-    /// This worker's.
+    /// This worker.
     Here(Error),
-    /// The other's, or the network's.
+    /// The remote worker or the network.
     There(Error),
 }
 
@@ -303,7 +302,7 @@ async fn with_timeout<T>(
         .map_err(|status| Trouble::There(Error::new(status.message())))
 }
 
-/// An extent that is coming in.
+/// The buffer of an extent that is being received.
 enum Spool {
     Memory(Vec<u8>),
     File(File, u64),
@@ -478,7 +477,7 @@ mod tests {
         }
     }
 
-    /// Its system takes connections, and it never answers: a process that was stopped.
+    /// A stopped process: its kernel accepts connections, but it never replies.
     #[tokio::test]
     async fn a_frozen_worker_is_left_as_soon_as_another_has_the_output() {
         let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();

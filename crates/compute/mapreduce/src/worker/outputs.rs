@@ -1,4 +1,4 @@
-//! Map output that this worker keeps for others.
+//! The map output that this worker stores and serves.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -22,14 +22,14 @@ pub(crate) fn attempt_dir(worker_dir: &Path, (job, attempt): &Key) -> PathBuf {
     worker_dir.join(job).join(attempt.to_string())
 }
 
-/// What one attempt of a map left.
+/// The output of one map attempt.
 #[derive(Clone, Debug)]
 pub(crate) struct Output {
     pub(crate) file: PathBuf,
     pub(crate) extents: Vec<Extent>,
 }
 
-/// All of it.
+/// All map outputs of this worker.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
     by_attempt: Mutex<HashMap<Key, Output>>,
@@ -63,7 +63,7 @@ impl Outputs {
         self.lock().keys().cloned().collect()
     }
 
-    /// A file that stands at the start of an extent, and the extent.
+    /// Opens an output file, positioned at a partition's extent, and returns both.
     pub(crate) fn open(
         &self,
         key: &Key,

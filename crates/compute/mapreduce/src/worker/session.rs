@@ -37,22 +37,22 @@ use crate::worker::threads::Threads;
 /// How a connection ended.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum End {
-    /// The coordinator will not work with this worker, for this reason.
+    /// The coordinator rejected this worker, for this reason.
     Rejected(String),
     /// It broke, or the coordinator closed it.
     Disconnected,
-    /// The worker may go.
+    /// The worker was released and may exit.
     Left,
 }
 
-/// What follows from a message.
+/// Whether to continue after a message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Next {
     GoOn,
     Leave,
 }
 
-/// What an attempt's thread tells.
+/// A message from an attempt's thread.
 #[derive(Debug)]
 pub(crate) enum FromAttempt {
     Ended {
@@ -72,7 +72,7 @@ struct Running {
     progress: Arc<Progress>,
     cancel: Cancel,
     sources: Arc<Sources>,
-    /// Of a reduce: all that the maps have for it.
+    /// For a reduce: the total that the maps wrote for it.
     expected: Tally,
     /// Whether its result is sent to an object store.
     uploads: bool,
@@ -96,16 +96,16 @@ pub(crate) struct Worker {
     pub(crate) outputs: Arc<Outputs>,
     pub(crate) draining: bool,
     drain_until: Option<Instant>,
-    /// Whether a coordinator took the last connection.
+    /// Whether a coordinator accepted the last connection.
     pub(crate) was_accepted: bool,
     pub(crate) load: watch::Sender<Load>,
     channels: Arc<Channels>,
     threads: Threads,
     running: HashMap<Key, Running>,
     unacked: HashMap<Key, Unacked>,
-    /// Of map outputs: their tasks.
+    /// The task of each map output.
     tasks: HashMap<Key, TaskId>,
-    /// The epoch of each job's coordinator: what is lower comes from one that was replaced.
+    /// The epoch of each job's coordinator. Lower epochs come from deposed coordinators.
     epochs: HashMap<String, Epoch>,
     jobs: HashMap<String, Arc<dyn Job>>,
     /// The jobs that no longer need this worker while it drains.
@@ -581,7 +581,7 @@ impl Worker {
         remove_dir(&self.dir.join(job));
     }
 
-    /// Stops everything; the process ends.
+    /// Cancels all attempts before the process exits.
     pub(crate) fn stop_all(&self) {
         for running in self.running.values() {
             running.cancel.cancel();

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Is given a function that marks its thread as idle.
+/// A closure that receives a callback to mark its thread as idle.
 type Task = Box<dyn FnOnce(&dyn Fn()) + Send>;
 
 /// A pool that grows to the most attempts that ran at once. Dropping it ends the threads as they

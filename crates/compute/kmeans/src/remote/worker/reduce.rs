@@ -14,7 +14,7 @@ use crate::part::Sums;
 use crate::remote::journal::coordinates;
 use crate::remote::{codec, connect, proto};
 
-/// A mapper that takes longer to send its sums is taken for lost.
+/// A mapper that takes longer to send its sums is considered lost.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn reduce(

@@ -18,7 +18,7 @@ const FIELD: u64 = 3;
 const TEXT: u64 = 4;
 /// A longer text, by its offset in [`Ids::texts`].
 const LONG: u64 = 5;
-/// And the following, by the kind of the cell.
+/// The first of the tags for cells, one per kind.
 const CELL: u64 = 6;
 /// A table with more slots than this does not stay in the CPU's cache.
 const CACHED_SLOTS_MAX: usize = 1 << 16;
@@ -68,7 +68,7 @@ impl Ids {
         [low, high | (text.len() as u64) << 56 | tag << 60]
     }
 
-    /// How many ids there are.
+    /// The number of ids.
     pub(super) const fn len(&self) -> usize {
         self.codes.len()
     }
@@ -206,7 +206,7 @@ impl Ids {
             + self.texts.len()
     }
 
-    /// Forgets all values and keeps the memory.
+    /// Removes all values and keeps the allocations.
     pub(super) fn clear(&mut self) {
         self.slots.fill(0);
         self.by_index.fill(UNSEEN);
@@ -221,7 +221,7 @@ const fn id_of(slot: u64) -> u32 {
     ((slot & 0xffff_ffff) as u32).wrapping_sub(1)
 }
 
-/// 32 bits.
+/// A 32-bit hash.
 #[inline(always)]
 fn hash(hasher: &foldhash::quality::RandomState, [low, high]: Code) -> u64 {
     hasher.hash_one(u128::from(high) << 64 | u128::from(low)) >> 32

@@ -32,7 +32,7 @@ pub(super) struct JoinPlan {
     pub(super) keys: Vec<Column>,
     pub(super) sides: [Side; 2],
     has_header: bool,
-    /// Of a job whose splits do not record their layout.
+    /// The delimiters, for a job whose splits do not record their layout.
     pub(super) delimiters: Option<[u8; 2]>,
 }
 

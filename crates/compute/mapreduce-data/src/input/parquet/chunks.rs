@@ -11,7 +11,7 @@ use crate::error::InputError;
 use crate::input::plan::is_url;
 use crate::input::source::open_file;
 
-/// A file that can be read anywhere.
+/// A file with random access.
 pub(crate) enum Chunks {
     File(File),
     #[cfg(feature = "objects")]
@@ -21,7 +21,7 @@ pub(crate) enum Chunks {
 }
 
 impl Chunks {
-    /// Opens what had `len` bytes when it was found.
+    /// Opens a file or object that had `len` bytes when it was listed.
     pub(crate) fn open(location: &str, len: u64) -> Result<Self, InputError> {
         if is_url(location) {
             return Self::open_object(location, len);
@@ -105,7 +105,7 @@ impl ChunkReader for Chunks {
     }
 }
 
-/// Reads on from a place.
+/// A sequential reader from an offset.
 pub(crate) enum Chunk {
     File(BufReader<File>),
     #[cfg(feature = "objects")]

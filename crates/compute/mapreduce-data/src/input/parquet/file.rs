@@ -47,9 +47,9 @@ impl TableFile {
     }
 }
 
-/// Reads the footer without what some writers have put into it.
+/// Reads the footer without the nonstandard fields that some writers add.
 fn read_mended(chunks: &Chunks) -> Option<ParquetMetaData> {
-    /// Behind the footer: its length, and the format's mark.
+    /// The trailer: the footer's length and the magic number.
     const TAIL_BYTES: u64 = 8;
     let end = chunks.len().checked_sub(TAIL_BYTES)?;
     let tail = chunks.get_bytes(end, 8).ok()?;
@@ -61,8 +61,8 @@ fn read_mended(chunks: &Chunks) -> Option<ParquetMetaData> {
     ParquetMetaDataReader::decode_metadata(&without_extras(&footer)?).ok()
 }
 
-/// Some writers say that a column's dictionary is at byte 0, where no dictionary can be, and mean that
-/// there is none.
+/// Clears a dictionary offset of 0, which is impossible, and by which some writers mean that there
+/// is no dictionary.
 fn mend(group: RowGroupMetaData) -> Result<RowGroupMetaData, ParquetError> {
     let wrong = |offset: Option<i64>| offset == Some(0);
     let mut columns = group.columns().iter();

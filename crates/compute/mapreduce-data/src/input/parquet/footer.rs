@@ -3,9 +3,9 @@
 
 /// The first of these fields in a column's metadata.
 const EXTRAS: i16 = 14;
-/// The fields that lead there: the row groups of a file, the columns of one, the metadata of one.
+/// The field ids on the path to them: a file's row groups, their columns, a column's metadata.
 const PATH: [i16; 3] = [4, 1, 3];
-/// Structures within structures; the format needs fewer.
+/// The nesting limit; the format needs less.
 const DEPTH_MAX: usize = 32;
 
 // The types of Thrift's compact protocol that are looked at.
@@ -13,7 +13,7 @@ const STOP: u8 = 0;
 const LIST: u8 = 9;
 const STRUCT: u8 = 12;
 
-/// The same footer without them; none if it can't be understood.
+/// Returns the footer without those fields; `None` if it cannot be parsed.
 pub(super) fn without_extras(footer: &[u8]) -> Option<Vec<u8>> {
     let mut kept = Vec::with_capacity(footer.len());
     Cursor {
@@ -30,7 +30,7 @@ struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
-    /// Copies a structure; `path` leads to those that lose fields.
+    /// Copies a struct; `path` leads to the nested structs whose fields are dropped.
     fn copy(&mut self, path: &[i16], kept: &mut Vec<u8>) -> Option<()> {
         let mut id = 0;
         loop {
@@ -93,7 +93,7 @@ impl Cursor<'_> {
         Some((id, kind))
     }
 
-    /// How many elements a list has, and their type.
+    /// The length and the element type of a list.
     fn list(&mut self) -> Option<(u64, u8)> {
         let head = self.byte()?;
         let count = match head >> 4 {
@@ -165,7 +165,7 @@ mod tests {
 
     use super::*;
 
-    /// What this program needs to know of a file.
+    /// The parts of the metadata that this crate uses.
     fn facts(metadata: &ParquetMetaData) -> Vec<(i64, i64, i64, String)> {
         let columns = metadata.row_groups().iter().flat_map(|group| {
             let rows = group.num_rows();

@@ -13,7 +13,7 @@ use parquet::schema::parser::parse_message_type;
 
 use super::{Batches, Chunks, Rows, inspect_numbers, read_numbers};
 
-/// Lines that are waited for: a small file can name many rows.
+/// The limit on generated text: a small file can declare many rows.
 const LINES_BYTES_MAX: u64 = 1 << 20;
 const ROWS_MAX: u32 = 100_000;
 
@@ -48,7 +48,7 @@ pub(crate) fn run(bytes: &[u8]) {
     }
 }
 
-/// A file of numbers and one with text, plain and packed.
+/// Seed inputs: a file of numbers and one with text, uncompressed and compressed.
 pub(crate) fn samples() -> Vec<Vec<u8>> {
     let numbers = "message m { required double x; optional int64 n; }";
     let names = "message m { required double x; required binary name (UTF8); }";

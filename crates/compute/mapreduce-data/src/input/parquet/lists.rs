@@ -15,7 +15,7 @@ use crate::input::numbers::VisitTexts;
 use crate::input::parquet::{Chunks, TableFile, guarded, json};
 use crate::table::json_cell;
 
-/// The columns that are lists of numbers: place, name, and the length of the first non-empty list.
+/// The columns that are lists of numbers: index, name, and the length of the first non-empty list.
 pub(crate) fn list_columns(chunks: Chunks) -> io::Result<Vec<(usize, String, usize)>> {
     guarded(|| {
         let file = TableFile::open(chunks, |_| true)?;

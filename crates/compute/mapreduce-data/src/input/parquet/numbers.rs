@@ -18,7 +18,7 @@ use crate::input::parquet::{TableFile, guarded};
 
 /// Rows that are read at once.
 const BATCH_ROWS: usize = 1024;
-/// What a column may hold.
+/// The supported physical types.
 const NUMBERS: [Physical; 5] = [
     Physical::BOOLEAN,
     Physical::INT32,
@@ -53,7 +53,7 @@ pub(crate) fn inspect(location: &str, chunks: Chunks) -> Result<Table, InputErro
     table.map_err(|error| InputError::io(location, error))
 }
 
-/// Why a column holds no coordinate.
+/// The reason why a column cannot be a coordinate.
 fn objection(column: &ColumnDescriptor) -> Option<String> {
     let kind = column.physical_type();
     if column.path().parts().len() > 1 || column.max_rep_level() > 0 {
@@ -62,7 +62,7 @@ fn objection(column: &ColumnDescriptor) -> Option<String> {
     (!NUMBERS.contains(&kind)).then(|| format!("({kind}) is no number"))
 }
 
-/// The columns that pandas wrote for the names of the rows.
+/// The columns that pandas wrote for its index.
 fn index_columns(file: &FileMetaData) -> Vec<String> {
     let pairs = file.key_value_metadata().into_iter().flatten();
     let said = pairs
@@ -75,7 +75,7 @@ fn index_columns(file: &FileMetaData) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Calls `visit` with some columns of the rows of one row group until it answers false.
+/// Calls `visit` with some columns of the rows of one row group until it returns false.
 pub(crate) fn read_group(
     chunks: Chunks,
     group: u64,
@@ -129,12 +129,12 @@ fn open(group: &dyn RowGroupReader, columns: &[usize]) -> Result<Vec<Column>, Pa
     columns.iter().map(open).collect()
 }
 
-/// What the integers of a column mean.
+/// The interpretation of a column's integers.
 #[derive(Clone, Copy, Debug)]
 enum Stored {
     Signed,
     Unsigned,
-    /// Decimals without their point: to be divided by this.
+    /// Unscaled decimals, to be divided by this.
     Decimal(f64),
 }
 
@@ -163,7 +163,7 @@ struct Column {
     reader: ColumnReader,
     optional: bool,
     stored: Stored,
-    /// Whether the next value is there: 1, or 0 for null.
+    /// Definition levels: 1 for a value, 0 for null.
     present: Vec<i16>,
     /// The batch.
     values: Vec<f64>,
@@ -197,7 +197,7 @@ impl Column {
     }
 }
 
-/// Values that are there come without gaps; the levels tell where the gaps are.
+/// Non-null values are stored densely; the definition levels give the positions of the nulls.
 fn read<T: DataType>(
     reader: &mut ColumnReaderImpl<T>,
     count: usize,

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// Of a job with one reduce, whose winner wrote this file.
+/// The receipt of a job with one reduce, whose committed attempt wrote this file.
 fn receipt(file: &str) -> Receipt {
     let done = ReduceDone {
         output: Tally {
@@ -66,7 +66,7 @@ struct Lab {
 }
 
 impl Lab {
-    /// What an attempt does: its file has its name and a line feed.
+    /// Writes an attempt's file, which contains its name and a line feed.
     fn write(&self, file: &str) {
         let name = attempt_path(file);
         let draft = self.storage.draft(&name, self.scratch.path());
@@ -133,7 +133,7 @@ fn publishing_that_was_interrupted_is_finished_by_the_next() {
     });
 }
 
-/// Two coordinators that both believe to lead, with different winners: one of them publishes.
+/// Two coordinators both act as leader, with different winners: only one publishes.
 #[test]
 fn of_two_who_publish_at_once_one_does() {
     on_both(|lab| {
