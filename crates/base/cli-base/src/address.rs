@@ -18,7 +18,7 @@ const ADDRESSES_MAX: usize = 8;
 pub fn resolve(address: &str) -> Result<Vec<SocketAddr>> {
     let hint = || {
         Hint::new(
-            format!("{address} is no address"),
+            format!("{address} is not an address"),
             "write HOST:PORT, such as 127.0.0.1:7700",
         )
     };
@@ -44,6 +44,6 @@ mod tests {
         let local = resolve("localhost:1").unwrap();
         assert!(local.contains(&"127.0.0.1:1".parse().unwrap()), "{local:?}");
         let error = resolve("127.0.0.1").unwrap_err();
-        assert_eq!(error.to_string(), "127.0.0.1 is no address");
+        assert_eq!(error.to_string(), "127.0.0.1 is not an address");
     }
 }

@@ -25,7 +25,7 @@ static JSON_FIELDS: OnceLock<Map<String, Value>> = OnceLock::new();
 /// The flags of the log.
 #[derive(Args, Clone, Debug)]
 pub struct LogArgs {
-    /// What to log to stderr: error, warn, info, debug, trace, or filters such as `warn,kv=debug`.
+    /// Log level for stderr: error, warn, info, debug, trace, or filters such as `warn,kv=debug`.
     #[arg(
         long,
         global = true,

@@ -26,7 +26,7 @@ impl Signals {
     ///
     /// If the system refuses a handler.
     pub fn new() -> Result<Self> {
-        let listen = |kind| signal(kind).context("cannot watch for signals");
+        let listen = |kind| signal(kind).context("cannot install signal handlers");
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,

@@ -70,7 +70,7 @@ pub fn new_password(file: Option<&PathBuf>, user: &str) -> Result<String> {
 pub fn random<const BYTES: usize>() -> Result<[u8; BYTES]> {
     let mut bytes = [0; BYTES];
     let filled = rustix::rand::getrandom(&mut bytes[..], rustix::rand::GetRandomFlags::empty())?;
-    ensure!(filled == BYTES, "the system gave too few random numbers");
+    ensure!(filled == BYTES, "getrandom returned too few bytes");
     Ok(bytes)
 }
 

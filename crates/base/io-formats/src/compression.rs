@@ -64,7 +64,7 @@ const OTHERS: [(&[u8], &str); 14] = [
     ),
     (
         b"\x93NUMPY",
-        "it is a matrix of NumPy: give it a name that ends with .npy for k-means, or save text",
+        "it is a NumPy matrix: give it a name that ends with .npy for k-means, or save text",
     ),
     (b"ARROW1\0", FEATHER),
     (b"Obj\x01", "it is Avro: convert it to Parquet or CSV"),

@@ -30,8 +30,8 @@ pub struct CodePage(&'static Table);
 /// There is no such encoding.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
-    "`{0}` is no encoding: write auto, utf-8, utf-16le, windows-1252 or another name of the web's \
-     standard, or bytes for data that must stay as it is"
+    "`{0}` is not a known encoding: write auto, utf-8, utf-16le, windows-1252 or another WHATWG \
+     encoding label, or bytes for data that must stay as it is"
 )]
 pub struct UnknownEncoding(String);
 

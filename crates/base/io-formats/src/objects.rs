@@ -151,7 +151,7 @@ impl<T: Send + 'static> Pending<T> {
     /// If the request failed or panicked.
     pub fn wait(&self) -> object_store::Result<T> {
         let answer = self.answer.recv();
-        answer.unwrap_or_else(|_| Err(failure("the request was cut short by a panic")))
+        answer.unwrap_or_else(|_| Err(failure("the request's task panicked")))
     }
 }
 

@@ -53,7 +53,7 @@ pub enum TlsError {
         what: &'static str,
     },
     /// The key does not match the certificate.
-    #[error("{} is the key of another certificate than {CERTIFICATE_FILE}", .path.display())]
+    #[error("{} is not the private key of {CERTIFICATE_FILE}", .path.display())]
     OtherKey {
         /// The key's file.
         path: PathBuf,

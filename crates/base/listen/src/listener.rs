@@ -151,7 +151,7 @@ impl Listener {
                     }
                     if let Err(error) = prepare(&stream) {
                         // The client has already disconnected, which the first read detects.
-                        tracing::debug!("{peer} left at once: {error}");
+                        tracing::debug!("{peer} disconnected immediately: {error}");
                     }
                     return Poll::Ready(Connection { stream, peer });
                 }

@@ -287,7 +287,7 @@ impl Doubts {
         if is_lasting && !self.is_told {
             self.is_told = true;
             tracing::warn!(
-                "the new certificates in {} are refused, the old ones stay: {trouble}",
+                "the new certificates in {} were rejected; keeping the old ones: {trouble}",
                 dir.display()
             );
         }

@@ -262,7 +262,7 @@ impl Passwords {
         // On Linux this lowers the priority of this thread only, so authenticated clients are
         // served first. Failure is harmless.
         if let Err(error) = rustix::process::setpriority_process(None, 10) {
-            tracing::debug!("passwords are checked at the usual priority: {error}");
+            tracing::debug!("cannot lower the priority of password hashing: {error}");
         }
         let mut memory = Memory::default();
         loop {

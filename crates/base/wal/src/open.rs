@@ -181,7 +181,7 @@ pub(crate) fn read_identity(disk: &dyn Disk) -> Result<Option<IdentityFile>, Ope
     let corrupt = || CorruptError {
         file: disk.path(IDENTITY_NAME),
         offset: 0,
-        expected: "whose log this is, and the checksum of that".into(),
+        expected: "the log's identity, with a valid checksum".into(),
         found: String::from_utf8_lossy(&content[..content.len().min(200)])
             .escape_debug()
             .collect(),

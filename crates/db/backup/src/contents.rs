@@ -75,7 +75,7 @@ impl<R: Read> Contents<R> {
                     Ok(0) => Ok(None),
                     Ok(_) => Err(BackupError::damaged(
                         source.block_at(),
-                        "something follows on the snapshot in it",
+                        "trailing data after the snapshot",
                     )),
                     Err(error) => Err(BackupError::of_io(error, source.block_at())),
                 }

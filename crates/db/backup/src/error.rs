@@ -8,7 +8,7 @@ use engine::EngineError;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is not a backup.
-    #[error("this is no backup: it doesn't begin with \"kontiki backup\"")]
+    #[error("this is not a backup: it doesn't begin with \"kontiki backup\"")]
     Foreign,
     /// A newer release wrote the file.
     #[error("the backup has format {found}, and this release reads up to {known}: use a newer one")]

@@ -48,7 +48,7 @@ impl<R: Read> Reader<R> {
         };
         let header = reader.next_block()?;
         if header.kind != ABOUT {
-            return Err(reader.damaged("it doesn't say where the backup comes from"));
+            return Err(reader.damaged("the metadata block is missing"));
         }
         reader.about = About::decode(&reader.stored);
         Ok(reader)
@@ -115,16 +115,16 @@ impl<R: Read> Reader<R> {
                     self.plain.resize(header.plain as usize, 0);
                     let unpacked = lz4_flex::block::decompress_into(&self.stored, &mut self.plain);
                     if unpacked.ok() != Some(self.plain.len()) {
-                        return Err(self.damaged("it can't be unpacked"));
+                        return Err(self.damaged("it can't be decompressed"));
                     }
                 }
                 END if self.stored == self.plain_bytes.to_le_bytes() => {
                     self.is_over = true;
                     if self.source.read(&mut [0])? > 0 {
-                        return Err(self.damaged("something follows on its end"));
+                        return Err(self.damaged("trailing data after the end block"));
                     }
                 }
-                _ => return Err(self.damaged("a block that makes no sense")),
+                _ => return Err(self.damaged("invalid block")),
             }
             self.plain_bytes += self.plain.len() as u64;
         }
@@ -168,14 +168,14 @@ fn read_line<R: Read>(source: &mut Counted<R>) -> Result<u32, BackupError> {
                 let found = found.and_then(|digits| digits.parse().ok());
                 let newer = found.filter(|found| *found > VERSION);
                 return Err(newer.map_or_else(
-                    || BackupError::damaged(0, "its version makes no sense"),
+                    || BackupError::damaged(0, "invalid format version"),
                     |found| BackupError::Newer {
                         found,
                         known: VERSION,
                     },
                 ));
             }
-            _ => return Err(BackupError::damaged(0, "its version makes no sense")),
+            _ => return Err(BackupError::damaged(0, "invalid format version")),
         }
     }
 }

@@ -75,7 +75,7 @@ impl FjallEngine {
         disk.reopen(&self.options).map_err(|error| match error {
             // Fatal: there is nothing left to read from.
             EngineError::DiskFull { path, .. } => EngineError::File {
-                action: "open the LSM again in",
+                action: "reopen the LSM in",
                 path,
                 source: std::io::ErrorKind::StorageFull.into(),
             },

@@ -433,7 +433,7 @@ impl Drop for Disk {
             && let Err(error) = remove_generation(&self.path)
         {
             // The next start tries again.
-            tracing::warn!(path = %self.path.display(), %error, "an old generation stays on disk");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove an old generation");
         }
     }
 }

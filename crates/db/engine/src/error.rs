@@ -13,7 +13,7 @@ use kv_core::{ApplyError, DecodeError};
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// A committed entry cannot be decoded, perhaps because a newer version wrote it.
-    #[error("the log entry can't be understood")]
+    #[error("cannot decode the log entry")]
     Entry(#[source] DecodeError),
     /// An entry does not directly follow the last applied one.
     #[error("entry {index} does not follow {applied}")]
@@ -24,7 +24,7 @@ pub enum EngineError {
         applied: u64,
     },
     /// An earlier failure; see its log line.
-    #[error("the engine failed before and takes no more work; restart the node")]
+    #[error("the storage engine is stopped after an earlier failure; restart the node")]
     Poisoned,
     /// Another process has the directory open.
     #[error("{path} is in use by another process; stop it first")]

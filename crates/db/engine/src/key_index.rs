@@ -251,7 +251,7 @@ fn merge_in_background(index: &Arc<SharedIndex>) {
         // Elsewhere the priority belongs to the whole process.
         #[cfg(target_os = "linux")]
         if let Err(error) = rustix::process::setpriority_process(None, 19) {
-            tracing::debug!("the key index is updated at normal priority: {error}");
+            tracing::debug!("cannot lower the priority of key index updates: {error}");
         }
         thread::sleep(due.saturating_duration_since(Instant::now()));
         due = Instant::now() + MERGE_PAUSE;

@@ -275,7 +275,7 @@ impl<R: Read> SnapshotReader<R> {
                 let mut expected = self.count.to_le_bytes().to_vec();
                 expected.put_u32_le(checksum);
                 if trailer != expected {
-                    return Err(damaged("its trailer doesn't fit its records"));
+                    return Err(damaged("its trailer doesn't match its records"));
                 }
                 self.is_over = true;
                 Ok(false)
@@ -313,7 +313,7 @@ impl<R: Read> Frames<R> {
 
 fn read_header(frame: &[u8]) -> Result<Header, EngineError> {
     let [HEADER, b'K', b'T', b'S', b'N', version, rest @ ..] = frame else {
-        return Err(damaged("it does not begin as one"));
+        return Err(damaged("it has no snapshot header"));
     };
     let Some((position, state)) = rest.split_first_chunk::<16>() else {
         return Err(damaged("its header"));

@@ -16,7 +16,7 @@ pub enum ExecuteError {
         leader: Option<NodeId>,
     },
     /// Not executed: too many writes are in flight.
-    #[error("overloaded: too many writes are under way; try again later")]
+    #[error("overloaded: too many writes are in flight; try again later")]
     Overloaded,
     /// Not executed: the commands exceed the size of an entry.
     #[error("{bytes} bytes of commands exceed the limit of {bytes_max}")]
@@ -47,15 +47,15 @@ pub enum ReadError {
         leader: Option<NodeId>,
     },
     /// Too many reads are waiting.
-    #[error("overloaded: too many reads wait; try again later")]
+    #[error("overloaded: too many reads are pending; try again later")]
     Overloaded,
     /// The node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,
     /// The node cannot prove the staleness bound, and the leader is unreachable.
     #[error(
-        "this node can't prove that its data is at most {bound:?} old: it doesn't reach the leader, \
-         or falls behind"
+        "this node can't prove that its data is at most {bound:?} old: it can't reach the leader, \
+         or is lagging"
     )]
     TooOld {
         /// The staleness bound.
@@ -63,7 +63,7 @@ pub enum ReadError {
     },
     /// This node cannot write its log, so it lags behind the others.
     #[error(
-        "this node can't follow the leader, because its disk is full or hangs: ask another one"
+        "this node can't follow the leader, because its disk is full or stalled: try another node"
     )]
     Behind,
     /// The leader did not confirm the read in time.
@@ -89,13 +89,13 @@ pub enum AdminError {
         reason: Box<str>,
     },
     /// The request timed out, and may still take effect.
-    #[error("timed out; it may still happen: look at the status")]
+    #[error("timed out; the change may still take effect: check the cluster's status")]
     TimedOut,
     /// The node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,
     /// The node lost its leadership meanwhile; the request may have taken effect.
-    #[error("the outcome is unknown: look at the status")]
+    #[error("the outcome is unknown: check the cluster's status")]
     Unknown,
 }
 
@@ -103,6 +103,6 @@ fn leader_hint(leader: Option<NodeId>, address: Option<&str>) -> String {
     match (leader, address) {
         (Some(leader), Some(address)) => format!("; {leader} at {address} is"),
         (Some(leader), None) => format!("; {leader} is"),
-        (None, _) => "; nobody is at the moment".to_owned(),
+        (None, _) => "; no leader is known".to_owned(),
     }
 }

@@ -154,7 +154,7 @@ async fn copy(
     };
     let passed = tokio::select! {
         passed = passed => passed,
-        () = signals.asked() => Err(Stopped::Here(anyhow!("stopped: there is no backup"))),
+        () = signals.asked() => Err(Stopped::Here(anyhow!("interrupted: no backup was written"))),
     };
     drop(chunks);
     bar.finish_and_clear();
@@ -190,7 +190,7 @@ pub fn write(
 ) -> Result<Copied> {
     // Affects only the calling thread (see setpriority(2)). Refused if the thread is already nicer.
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
-        tracing::debug!(target: LOG_TARGET, %error, "the priority stays as it is");
+        tracing::debug!(target: LOG_TARGET, %error, "cannot lower the priority of the backup writer");
     }
     let mut target = place.create(force, bytes)?;
     let mut chunks = iter::from_fn(|| match received.blocking_recv() {
@@ -209,8 +209,8 @@ pub fn write(
 fn unwritten(error: io::Error) -> anyhow::Error {
     let hint = match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Hint::new(
-            "there is no room for the backup: nothing of it is left",
-            "free some space, or choose another place",
+            "no space for the backup: the partial backup was removed",
+            "free some space, or choose another location",
         ),
         ErrorKind::BrokenPipe => return error.into(),
         _ => return anyhow!(error).context("cannot write the backup"),
@@ -223,7 +223,7 @@ fn unreadable(error: BackupError) -> anyhow::Error {
     let hint = match error {
         BackupError::Foreign => "name a file that `kontiki backup` wrote",
         BackupError::Newer { .. } => {
-            "`kontiki backup check` of the newer release tells its release"
+            "`kontiki backup check` of a newer release shows which release made it"
         }
         BackupError::Cut { .. } | BackupError::Damaged { .. } => {
             "nothing was changed: copy it again from where it was made, or take an older one"

@@ -159,7 +159,7 @@ fn advice(failed: &Failed) -> &'static str {
     }
     match failed.code {
         Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => {
-            "do the nodes run, and does `kontiki status` show a leader? \
+            "are the nodes running, and does `kontiki status` show a leader? \
              `kontiki up` starts a cluster, --endpoint names another"
         }
         Code::ResourceExhausted => "try again later; `kontiki status` names full disks",

@@ -94,20 +94,20 @@ impl LeaseFlags {
         let has_length = !matches!(self.policy, Policy::Promised | Policy::Off);
         if !has_length && (self.length.is_some() || self.drift_ppm.is_some()) {
             bail!(Hint::new(
-                "--length and --drift-ppm don't go with this policy",
-                "they belong to `log`, `everywhere` and `wait-out`"
+                "--length and --drift-ppm do not apply to this policy",
+                "they apply to `log`, `everywhere` and `wait-out`"
             ));
         }
         if !self.zones.is_empty() && self.policy != Policy::Everywhere {
             bail!(Hint::new(
-                "--zones doesn't go with this policy",
-                "it belongs to `everywhere`"
+                "--zones does not apply to this policy",
+                "it applies to `everywhere`"
             ));
         }
         if self.clock.is_some() && self.policy != Policy::Log {
             bail!(Hint::new(
-                "--clock doesn't go with this policy",
-                "it belongs to `log`"
+                "--clock does not apply to this policy",
+                "it applies to `log`"
             ));
         }
         let length_ms = match self.length {

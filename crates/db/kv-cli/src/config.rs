@@ -156,7 +156,7 @@ impl FromStr for Peer {
         let id = id
             .trim()
             .parse()
-            .map_err(|_| format!("{id:?} is no node id: write 1 or more"))?;
+            .map_err(|_| format!("{id:?} is not a node id: write 1 or more"))?;
         Ok(Self {
             id: NodeId::new(id),
             address: address.trim().to_owned(),

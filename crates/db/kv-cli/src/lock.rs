@@ -108,7 +108,7 @@ async fn show(client: &Client, name: &str) -> Result<ExitCode> {
         return Ok(ExitCode::from(1));
     };
     println!(
-        "held by {} under token {}, for {} ms unless it is renewed; {} wait",
+        "held by {} under token {}, for {} ms unless it is renewed; {} waiting",
         lock.owner.escape_ascii(),
         lock.token,
         lock.left_ms,
@@ -153,7 +153,7 @@ impl Signals {
 
 /// Acquires the lock, runs the command, and releases the lock.
 async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<u8> {
-    let mut signals = Signals::new().context("cannot listen to signals")?;
+    let mut signals = Signals::new().context("cannot install signal handlers")?;
     let owner = Bytes::from(owner());
     let options = LockOptions {
         ttl: args.ttl.0,
@@ -204,11 +204,11 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
         tokio::select! {
             ended = running.child.wait() => {
                 free(lock).await;
-                return Ok(code_of(ended.context("cannot see how the command ended")?));
+                return Ok(code_of(ended.context("cannot get the command's exit status")?));
             }
             signal = signals.next() => running.pass_on(signal),
             why = lock.lost() => {
-                eprintln!("error: the lock {:?} is lost: {why}; ending the command", args.name);
+                eprintln!("error: the lock {:?} is lost: {why}; terminating the command", args.name);
                 running.end(args.grace.0).await?;
                 return Ok(TROUBLE);
             }
@@ -230,7 +230,7 @@ async fn tell_who_holds(client: &Client, name: &str) -> std::convert::Infallible
         && let Ok(Some(lock)) = client.inspect_lock(name.to_owned()).await
     {
         let (owner, before) = (lock.owner.escape_ascii(), lock.waiting);
-        eprintln!("Waiting for {name:?}, held by {owner}; {before} wait. Ctrl-C gives up.");
+        eprintln!("Waiting for {name:?}, held by {owner}; {before} waiting. Ctrl-C cancels.");
     }
     std::future::pending().await
 }
@@ -278,7 +278,7 @@ impl Running {
         if timeout(grace, self.child.wait()).await.is_err() {
             self.signal(Signal::KILL);
             let ended = self.child.wait().await;
-            ended.context("cannot see how the command ended")?;
+            ended.context("cannot get the command's exit status")?;
         }
         Ok(())
     }

@@ -67,12 +67,12 @@ pub(crate) async fn run(args: MemberArgs) -> Result<ExitCode> {
         }
         Change::Promote { id, client } => {
             committed(client.connect()?.promote(id).await)?;
-            println!("node {id} has a vote now");
+            println!("node {id} is a voter now");
         }
         Change::Remove { id, client } => {
             committed(client.connect()?.remove_member(id).await)?;
             println!(
-                "node {id} is no member any longer; it may come back with an empty data directory"
+                "node {id} is no longer a member; it may rejoin with an empty data directory"
             );
         }
         Change::Replace(args) => replace::run(args).await?,

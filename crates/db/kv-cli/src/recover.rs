@@ -95,7 +95,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
     writeln!(
         io::stdout(),
         "\nstart it with\n  kontiki serve --node-id {} --data-dir {}\n\
-         and never again what is left of the old cluster, such as {}",
+         and never restart a node of the old cluster, such as {}",
         node.get(),
         args.into.display(),
         dir.display()
@@ -143,7 +143,7 @@ fn check(survivors: &[Survivor], force: bool) -> Result<()> {
         Hint::new(
             format!("{voters} of {members} nodes are here: that is a majority"),
             "start them as they are, and nothing is lost; replace the others one by one (`kontiki \
-             member remove ID`). --force makes a new cluster all the same"
+             member remove ID`). --force creates a new cluster anyway"
         )
     );
     Ok(())
@@ -176,8 +176,8 @@ fn warning(revived: &Revived, lost: &str) -> String {
     }
     if !revived.groups.is_empty() {
         text.push_str(
-            "  * The groups' logs end at different moments: of a transaction on keys of several groups a part may be \
-             missing.\n",
+            "  * The groups' logs end at different points in time: a cross-shard transaction may \
+             be partially applied.\n",
         );
     }
     if !revived.lost.is_empty() {
@@ -188,7 +188,7 @@ fn warning(revived: &Revived, lost: &str) -> String {
     }
     if let Some(damage) = &revived.damage {
         text.push_str(&format!(
-            "  * The log is damaged at byte {} of {}: what it held from there on is gone.\n",
+            "  * The log is damaged at byte {} of {}: all later entries are lost.\n",
             damage.offset,
             damage.file.display()
         ));
@@ -200,14 +200,14 @@ fn warning(revived: &Revived, lost: &str) -> String {
             committed + 1
         ));
     }
-    text.push_str("  Compare with what your applications know before you go on.\n");
+    text.push_str("  Check the data against your applications' records before you continue.\n");
     text
 }
 
 fn explain(error: SurvivorError) -> anyhow::Error {
     let hint = match &error {
         SurvivorError::NoNode { .. } => "name the data directory of a node, with IDENTITY in it",
-        SurvivorError::Taken { .. } => "name a directory that isn't there yet",
+        SurvivorError::Taken { .. } => "name a directory that does not exist yet",
         SurvivorError::Engine { .. } => {
             "take another node's directory, or restore a backup: kontiki restore FILE"
         }
@@ -215,7 +215,7 @@ fn explain(error: SurvivorError) -> anyhow::Error {
             "name the directories of more nodes; --force makes a new cluster without these keys"
         }
         SurvivorError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull => {
-            "free some space, or name a directory on another disk: nothing is left of this attempt"
+            "free some space, or name a directory on another disk: the partial copy was removed"
         }
         _ => return error.into(),
     };

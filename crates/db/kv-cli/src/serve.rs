@@ -151,7 +151,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     tokio::select! {
         () = stop(handle, frontends, together) => Ok(ExitCode::SUCCESS),
         () = signals.insisted() => {
-            bail!(Hint::new("asked twice to stop: ended at once", "nothing is lost, as after a crash"));
+            bail!(Hint::new("received a second signal: exiting immediately", "nothing is lost, as after a crash"));
         }
     }
 }

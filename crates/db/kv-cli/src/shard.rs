@@ -88,7 +88,7 @@ enum Command {
     },
     /// Remove a group, and migrate its slots to the others.
     Leave {
-        /// Its number
+        /// The group number
         group: u64,
         #[command(flatten)]
         way: WayArgs,
@@ -129,7 +129,7 @@ enum Planned {
     Join(JoinArgs),
     /// Remove a group, and migrate its slots to the others
     Leave {
-        /// Its number
+        /// The group number
         group: u64,
     },
     /// Assign slots to a group
@@ -142,7 +142,7 @@ enum Planned {
 
 #[derive(Args, Clone, Debug)]
 struct JoinArgs {
-    /// Its number, from 2
+    /// The group number, from 2
     group: u64,
     /// The nodes that have its replicas [default: those with the fewest replicas, in different
     /// zones]
@@ -159,7 +159,7 @@ struct JoinArgs {
 
 #[derive(Args, Clone, Debug)]
 struct PlaceArgs {
-    /// Its number, from 2
+    /// The group number, from 2
     group: u64,
     /// The nodes that have its replicas
     #[arg(long, value_delimiter = ',', required = true, value_name = "ID,..")]
@@ -184,7 +184,7 @@ struct BalanceArgs {
     /// Spread the replicas of groups over nodes and zones, not slots over groups
     #[arg(long, conflicts_with = "by_load")]
     nodes: bool,
-    /// How many replicas each group gets [default: as many as it has]
+    /// Number of replicas per group [default: unchanged]
     #[arg(long, requires = "nodes", value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
@@ -194,7 +194,7 @@ struct BalanceArgs {
 struct DrainArgs {
     /// The node
     node: u64,
-    /// How many replicas its groups get [default: as many as they have]
+    /// Number of replicas for its groups [default: unchanged]
     #[arg(long, value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
@@ -202,7 +202,7 @@ struct DrainArgs {
 
 #[derive(Args, Clone, Debug)]
 struct MoveArgs {
-    /// Such as `0-8191` or `12182`
+    /// The slots, such as `0-8191` or `12182`
     slots: SlotSet,
     /// The target group
     group: u64,
@@ -315,7 +315,7 @@ pub(crate) async fn run(args: ShardArgs) -> Result<ExitCode> {
         let changing = next.groups.iter().filter(|group| !group.before.is_empty());
         let changing = match changing.count() {
             0 => "",
-            _ => ", and groups change their nodes",
+            _ => ", and replicas move to other nodes",
         };
         println!(
             "configuration {}: {} slots move{changing}",
@@ -333,7 +333,7 @@ pub(crate) async fn run(args: ShardArgs) -> Result<ExitCode> {
         println!("{moved}");
     }
     if let Some(node) = drained {
-        println!("node {node} may go: `kontiki member remove {node}`");
+        println!("node {node} can be removed: `kontiki member remove {node}`");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -380,7 +380,7 @@ async fn plan(client: &Client, change: Option<Planned>) -> Result<()> {
     }
     let by = spread(&next);
     if by != spread(&now) {
-        let by = by.unwrap_or_else(|| "spread by their number".to_owned());
+        let by = by.unwrap_or_else(|| "spread by slot count".to_owned());
         moves.push(format!("slots would be {by}"));
     }
     writeln!(std::io::stdout(), "{}", moves.join("\n"))?;

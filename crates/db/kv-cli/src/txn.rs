@@ -131,7 +131,7 @@ fn print(out: &mut impl Write, asked: &Operation, result: &OperationResult) -> i
             print_record(out, &entry.key, value.unwrap_or_default())
         }),
         (Some(Answer::Failure(failure)), _) => writeln!(out, "ERROR {}", failure.message),
-        (other, _) => writeln!(out, "ERROR an answer of another kind: {other:?}"),
+        (other, _) => writeln!(out, "ERROR unexpected reply: {other:?}"),
     }
 }
 

@@ -126,8 +126,8 @@ pub(crate) async fn run(args: UpArgs, log: &LogArgs) -> Result<ExitCode> {
     match deadline {
         Ended::Asked => cluster.stop(&mut events, &mut signals).await,
         Ended::AllGone => bail!(Hint::new(
-            "every node has ended",
-            "the reasons are above; the data is in the data directory, unharmed by this"
+            "every node has exited",
+            "the reasons are above; the data in the data directory is unaffected"
         )),
     }
 }
@@ -219,9 +219,9 @@ impl Cluster {
         let rest = if alive > total / 2 {
             "the others keep serving; start the cluster again to bring it back".to_owned()
         } else {
-            format!("{alive} of {total} nodes are no majority: nothing is served until a restart")
+            format!("{alive} of {total} nodes are not a majority: nothing is served until a restart")
         };
-        eprintln!("node {} has ended: {how}; {rest}", node + 1);
+        eprintln!("node {} has exited: {how}; {rest}", node + 1);
     }
 
     /// Asks every child to stop and waits for them.
@@ -246,7 +246,7 @@ impl Cluster {
                             self.children[node] = None;
                             match how {
                                 End::InOrder => in_order += 1,
-                                End::Otherwise(_) => eprintln!("node {} has ended: {how}", node + 1),
+                                End::Otherwise(_) => eprintln!("node {} has exited: {how}", node + 1),
                             }
                         }
                         Some(Event::Line { .. }) => {}

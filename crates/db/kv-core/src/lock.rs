@@ -400,7 +400,7 @@ impl Locks {
                 take_number(input, "a time")?,
             );
             let mut queue = VecDeque::new();
-            for _ in 0..take_number(input, "those who wait")? {
+            for _ in 0..take_number(input, "the waiters of a lock")? {
                 let ticket = Ticket {
                     owner: take_owner(input)?,
                     ttl_ms: take_number(input, "a time")?,

@@ -44,7 +44,7 @@ pub const EXPIRE_CHUNK: usize = 256;
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError<E> {
     /// The committed bytes are not commands that this version understands.
-    #[error("the log entry can't be understood")]
+    #[error("cannot decode the log entry")]
     Decode(#[source] DecodeError),
     /// The storage failed.
     #[error("the storage failed")]

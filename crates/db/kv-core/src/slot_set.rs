@@ -201,7 +201,8 @@ impl fmt::Debug for SlotSet {
 /// The error for text that is not a list of slots.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
-    "`{0}` names no slots: write `12182`, `0-8191` or several with commas between them; the last slot is 16383"
+    "`{0}` is not a slot range: write `12182`, `0-8191` or several separated by commas; the last \
+     slot is 16383"
 )]
 pub struct NotSlots(Box<str>);
 
@@ -242,7 +243,8 @@ mod tests {
         }
         assert_eq!(
             "3-1".parse::<SlotSet>().unwrap_err().to_string(),
-            "`3-1` names no slots: write `12182`, `0-8191` or several with commas between them; the last slot is 16383"
+            "`3-1` is not a slot range: write `12182`, `0-8191` or several separated by commas; \
+             the last slot is 16383"
         );
         for wrong in ["", "16384", "1,,2", "a", "1-"] {
             assert!(wrong.parse::<SlotSet>().is_err(), "{wrong}");

@@ -9,7 +9,7 @@ use crate::slot::SLOT_COUNT;
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum DecodeError {
     /// The input is truncated.
-    #[error("the bytes end inside {what}")]
+    #[error("the input ends inside {what}")]
     Truncated {
         /// What was being read.
         what: &'static str,

@@ -135,7 +135,7 @@ impl pb::admin_server::Admin for AdminService {
                 .commit
                 .map(|count| {
                     u8::try_from(count)
-                        .map_err(|_| Status::invalid_argument("so many zones there can't be"))
+                        .map_err(|_| Status::invalid_argument("the number of zones is too large"))
                 })
                 .transpose()?;
             self.done(self.handle.admin().change_zones(preferred, commit).await)?;

@@ -67,12 +67,13 @@ impl Backups {
         request: pb::BackupRequest,
     ) -> Result<Chunks, Status> {
         if request.stale && handle.database().is_sharded() {
-            let text = "of several groups, only what all of them have at one moment can be backed up: not --stale";
+            let text = "--stale is not supported in a sharded cluster: a backup needs a consistent \
+                        snapshot of all groups";
             return Err(failed(Code::FailedPrecondition, text, "SHARDED"));
         }
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| {
-            let text = format!("this node sends {BACKUPS_MAX} backups already: ask another one");
+            let text = format!("this node is already sending {BACKUPS_MAX} backups: try another node");
             failed(Code::ResourceExhausted, text, "OVERLOADED")
         })?;
         if !request.stale {
@@ -102,7 +103,7 @@ impl Backups {
             // Of the calling thread alone, on Linux (see setpriority(2)). Elsewhere all are as nice as before.
             #[cfg(target_os = "linux")]
             if let Err(error) = setpriority_process(None, NICENESS) {
-                tracing::debug!(%error, "a backup runs with the priority of requests");
+                tracing::debug!(%error, "cannot lower the priority of the backup thread");
             }
             sending.run(data);
         });
@@ -148,7 +149,7 @@ impl Sending {
         loop {
             thread::sleep(pace.pause(Instant::now(), || self.monitor.applied_bytes()));
             if *self.closing.borrow() {
-                let text = "the node is shutting down: begin again at another one";
+                let text = "the node is shutting down: restart the backup on another node";
                 return Err(failed(Code::Unavailable, text, "SHUTTING_DOWN"));
             }
             let mut data = Vec::with_capacity(CHUNK_BYTES);
@@ -212,7 +213,7 @@ fn of_supply(error: &SupplyError, handle: &Handle) -> Status {
 
 fn refuse(error: &EngineError) -> Status {
     if error.is_disk_full() {
-        let text = format!("no backup can be made here: {error}");
+        let text = format!("this node cannot take a backup: {error}");
         return failed(Code::ResourceExhausted, text, "DISK_FULL");
     }
     status::of_engine(error)

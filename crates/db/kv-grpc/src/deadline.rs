@@ -25,7 +25,7 @@ pub(super) async fn read_within<T>(
     metadata: &MetadataMap,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<Response<T>, Status> {
-    let late = || Status::deadline_exceeded("nothing could be read before the deadline");
+    let late = || Status::deadline_exceeded("the deadline passed before the read completed");
     in_time(metadata, work, late).await
 }
 

@@ -414,7 +414,7 @@ fn freshness(consistency: i32, max_staleness_ms: u64) -> Result<Freshness, Statu
         (pb::Consistency::Stale, _) => Freshness::Any,
         (pb::Consistency::BoundedStale, 0) => {
             return Err(Status::invalid_argument(
-                "a bounded read says how old the answer may be: max_staleness_ms is missing",
+                "a bounded read needs a staleness bound: max_staleness_ms is missing",
             ));
         }
         (pb::Consistency::BoundedStale, millis) => Freshness::Within(Duration::from_millis(millis)),

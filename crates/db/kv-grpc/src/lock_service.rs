@@ -32,8 +32,8 @@ impl pb::lock_server::Lock for LockService {
         let wait = Duration::from_millis(body.wait_ms);
         if let Some(allowed) = timeout(&metadata).filter(|allowed| *allowed < wait) {
             return Err(Status::invalid_argument(format!(
-                "a wait of {wait:?} is longer than this call may take ({allowed:?}): allow more, or wait less \
-                 and ask again"
+                "a wait of {wait:?} exceeds the call's deadline ({allowed:?}): raise the deadline, \
+                 or retry with a shorter wait"
             )));
         }
         let ttl = Duration::from_millis(body.ttl_ms);
@@ -47,7 +47,8 @@ impl pb::lock_server::Lock for LockService {
                 acquired = self.handle.database().acquire_lock_while(claim, ttl, wait, pushes, check) => acquired?,
                 _ = closing.wait_for(|closing| *closing) => return Err(failed(
                     Code::Unavailable,
-                    "the node is shutting down: ask another one, which keeps the place in the queue",
+                    "the node is shutting down: retry on another node, which keeps your position \
+                     in the queue",
                     "SHUTTING_DOWN",
                 )),
             };

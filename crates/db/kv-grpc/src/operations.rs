@@ -111,7 +111,7 @@ fn push_named(once: Option<&pb::Once>, request: &Batch, batch: &mut Batch) -> Re
     };
     if once.session.is_empty() || once.session.len() > REQUEST_NAME_BYTES_MAX {
         return Err(Status::invalid_argument(format!(
-            "a session is named by 1 to {REQUEST_NAME_BYTES_MAX} bytes"
+            "a session id must have 1 to {REQUEST_NAME_BYTES_MAX} bytes"
         )));
     }
     let previous = Some(&*once.previous_key).filter(|key| !key.is_empty());

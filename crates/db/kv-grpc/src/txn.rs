@@ -48,13 +48,13 @@ pub(super) fn encode_plain(request: &pb::TxnRequest, batch: &mut Batch) -> Resul
         for (at, operation) in list.iter().enumerate() {
             let encoded = match &operation.operation {
                 Some(Operation::Txn(_)) => Err(Status::invalid_argument(
-                    "a transaction can't stand inside another one",
+                    "transactions cannot be nested",
                 )),
                 Some(operation) if !operations::terms(operation).is_none() => Err(
-                    Status::invalid_argument("only the transaction itself has `once` and `fence`"),
+                    Status::invalid_argument("`once` and `fence` are allowed only on the transaction itself"),
                 ),
                 Some(operation) => operations::encode(operation, &mut commands),
-                None => Err(Status::invalid_argument("it says nothing")),
+                None => Err(Status::invalid_argument("it is empty")),
             };
             // The error names the operation, which is hard to find among thousands.
             encoded.map_err(|error| {

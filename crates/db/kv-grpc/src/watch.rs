@@ -154,7 +154,8 @@ impl Changes {
                 Some(if *several_groups {
                     sharded()
                 } else {
-                    let text = "other groups had some of the keys then: list the keys, and watch from there";
+                    let text = "some of the keys were in other groups at that revision: list the \
+                                keys, and watch from there";
                     failed(Code::OutOfRange, text, "HISTORY_GONE")
                 })
             }
@@ -189,7 +190,7 @@ impl Changes {
 }
 
 fn sharded() -> Status {
-    let text = "the data is in several groups now: begin again";
+    let text = "the cluster is now sharded: restart the watch";
     failed(Code::Unavailable, text, "SHARDED")
 }
 
@@ -209,7 +210,7 @@ impl Begun {
             end = self.tell(&handle, &answers) => end,
             _ = closing.wait_for(|closing| *closing) => Some(failed(
                 Code::Unavailable,
-                "the node is shutting down: go on at another one",
+                "the node is shutting down: resume on another node",
                 "SHUTTING_DOWN",
             )),
             () = answers.closed() => None,

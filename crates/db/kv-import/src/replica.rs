@@ -98,7 +98,7 @@ impl Replica {
                 _ = ticks.tick() => {}
             }
             if heard.elapsed() > SILENCE_MAX.max(self.endpoint.timeout) {
-                return Err(self.connection.peer.transient("it has gone silent"));
+                return Err(self.connection.peer.transient("it stopped responding"));
             }
             let request = Request::of("REPLCONF ACK").number(*applied.borrow_and_update());
             self.connection.send(&request).await?;

@@ -109,7 +109,8 @@ impl Outlet {
         if !self.has_dropped {
             self.has_dropped = true;
             tracing::warn!(
-                "line client {} does not read: {ANSWERS_MAX} answers wait for it, more are dropped",
+                "line client {} is not reading: {ANSWERS_MAX} answers are queued, further ones are \
+                 dropped",
                 self.client
             );
         }

@@ -132,7 +132,7 @@ impl Acceptor {
         let Arrival { stream, peer, .. } = arrival;
         let Some(presence) = Presence::new(&self.handle, self.clients_max, peer) else {
             tracing::warn!(
-                "line client {peer} was refused: there are {} others",
+                "line client {peer} was refused: the limit of {} connections is reached",
                 self.clients_max
             );
             // If this fails, the client is gone.
@@ -141,7 +141,7 @@ impl Acceptor {
         };
         if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(limits::UNSENT_BYTES_MAX) {
             // A client that is gone already, which reading finds out.
-            tracing::debug!("the buffer for line client {peer} has no bound: {error}");
+            tracing::debug!("cannot limit the send buffer of line client {peer}: {error}");
         }
         let (handle, entrance) = (self.handle.clone(), self.entrance.clone());
         let mut stopping = self.stopping.clone();
@@ -153,13 +153,13 @@ impl Acceptor {
             let stream = match greeted {
                 Ok(stream) => stream,
                 Err(error) => {
-                    tracing::info!("line client {peer} was not let in: {error}");
+                    tracing::info!("rejected the connection from line client {peer}: {error}");
                     return;
                 }
             };
             let end = Connection::new(handle, stream, peer, stopping).run().await;
             drop(presence);
-            tracing::info!("line client {peer} left: {end}");
+            tracing::info!("line client {peer} disconnected: {end}");
         });
     }
 }

@@ -238,7 +238,7 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
         .map_err(|_| malformed(3, "expected a number"))?;
     let voters = value(
         "voters",
-        "expected `voters` and numbers with commas between them",
+        "expected `voters` and comma-separated numbers",
     )?;
     let voters = voters.split(',').filter(|voter| !voter.is_empty());
     let voters: Result<Vec<_>, _> = voters.map(|voter| voter.parse().map(NodeId::new)).collect();

@@ -80,9 +80,9 @@ pub enum StartError {
     Membership,
     /// The log and the state machine are inconsistent.
     #[error(
-        "the state machine in {} stands at {applied}, but the log ends at {last} and no snapshot explains it: \
-         parts of the data directory are missing or of different age; restore all of it from one backup, \
-         or remove the node and add it again with an empty directory", dir.display()
+        "the state machine in {} is at {applied}, but the log ends at {last} and no snapshot \
+         explains it: parts of the data directory are missing or of different age; restore all of \
+         it from one backup, or remove the node and add it again with an empty directory", dir.display()
     )]
     Mismatch {
         /// The directory.
@@ -103,8 +103,8 @@ pub enum StartError {
     },
     /// This node's data is corrupt, and resyncing from its peers failed.
     #[error(
-        "this node can't read its data, and got none from the others: {reason}; start them first. If a \
-         majority of them is lost for good, see `kontiki recover`"
+        "this node can't read its data, and could not resync from its peers: {reason}; start them \
+         first. If a majority of them is lost for good, see `kontiki recover`"
     )]
     Unrepaired {
         /// The reason that the resync failed.

@@ -203,7 +203,7 @@ impl SnapshotThread {
                     bytes,
                 },
                 Err(error) => {
-                    tracing::warn!("could not store a piece of a snapshot: {error}");
+                    tracing::warn!("could not store a snapshot chunk: {error}");
                     Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
                 }
             },

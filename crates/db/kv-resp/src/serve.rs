@@ -304,7 +304,7 @@ impl Acceptor {
         let read_only = self.frontend.read_only;
         let Some(client) = self.frontend.clients.enter(peer, local, read_only, caller) else {
             if !self.frontend.clients.is_closed() {
-                tracing::info!("Redis client {peer} was refused: there are too many");
+                tracing::info!("Redis client {peer} was refused: too many connections");
                 refuse(stream).await;
             }
             return;
@@ -377,7 +377,7 @@ impl Thread {
             let stream = match TcpStream::from_std(stream) {
                 Ok(stream) => stream,
                 Err(error) => {
-                    tracing::debug!("a Redis client left at once: {error}");
+                    tracing::debug!("a Redis client disconnected immediately: {error}");
                     self.load[self.index].fetch_sub(1, Ordering::Relaxed);
                     self.frontend.clients.leave(id);
                     continue;

@@ -231,7 +231,7 @@ impl Store {
                 // A concurrent write won, so the system has made progress.
                 [] => {}
                 _ => {
-                    let reason = format!("an answer of another kind: {done:?}").into();
+                    let reason = format!("unexpected reply: {done:?}").into();
                     return Err(StoreError::Failed { reason });
                 }
             }

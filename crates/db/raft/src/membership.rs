@@ -241,7 +241,7 @@ pub enum ChangeError {
         commit: u8,
     },
     /// The list of preferred zones has duplicates or is too long.
-    #[error("each zone stands once in the order of preferred zones, {MEMBERS_MAX} at most")]
+    #[error("the preferred zones must be distinct, and at most {MEMBERS_MAX}")]
     Preference,
     /// The lease policy is invalid.
     #[error(transparent)]

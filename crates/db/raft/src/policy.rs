@@ -105,7 +105,7 @@ pub enum LeasePolicyError {
     #[error("a lease lasts from {LEASE_MIN:?} to {LEASE_MAX:?}")]
     Duration,
     /// See [`Lease::drift_ppm`].
-    #[error("drift must be at most {DRIFT_PPM_MAX} millionths")]
+    #[error("drift must be at most {DRIFT_PPM_MAX} ppm")]
     Drift,
 }
 

@@ -16,14 +16,14 @@ pub enum ChangeError {
     Controller,
     /// Too many groups: a configuration must fit into one record.
     #[error(
-        "a cluster has {GROUPS_KNOWN_MAX} groups at most, with those that left and may come back"
+        "a cluster has {GROUPS_KNOWN_MAX} groups at most, including those that left and may rejoin"
     )]
     TooMany,
     /// A group needs nodes.
     #[error("a group needs at least one node")]
     NoNodes,
     /// A group that rejoins must do so on its former nodes.
-    #[error("group {} has the nodes {}: it can come back only with them", group.get(), list(nodes))]
+    #[error("group {} has the nodes {}: it can rejoin only on them", group.get(), list(nodes))]
     OtherNodes {
         /// The group.
         group: GroupId,
@@ -68,19 +68,19 @@ pub enum ChangeError {
         drained: Vec<NodeId>,
     },
     /// The node is not a member of the cluster.
-    #[error("node {} is no member of the cluster", node.get())]
+    #[error("node {} is not a member of the cluster", node.get())]
     NoMember {
         /// The node.
         node: NodeId,
     },
     /// The group is already active.
-    #[error("group {} takes part already", group.get())]
+    #[error("group {} is already active", group.get())]
     Joined {
         /// The group.
         group: GroupId,
     },
     /// There is no such group, or it has left.
-    #[error("group {} takes no part: see `kontiki shard query`", group.get())]
+    #[error("group {} does not exist, or has left: see `kontiki shard query`", group.get())]
     Unknown {
         /// The group.
         group: GroupId,
@@ -98,7 +98,8 @@ pub enum ChangeError {
     },
     /// An autoscaling threshold is too low.
     #[error(
-        "a group full at {requests} requests a second or {bytes} bytes: choose {} and {} at least",
+        "a limit of {requests} requests a second or {bytes} bytes per group is too low: choose at \
+         least {} and {}",
         Sizing::REQUESTS_MIN,
         Sizing::BYTES_MIN
     )]

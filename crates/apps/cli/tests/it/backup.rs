@@ -332,7 +332,7 @@ fn bad_places_and_bad_backups_are_refused_with_what_to_do() {
         ),
         (
             write("foreign", b"PK\x03\x04 and more of that"),
-            "this is no backup",
+            "this is not a backup",
         ),
         (write("newer", &newer), "format 9"),
         (path(directory.path(), "nowhere"), "cannot read"),

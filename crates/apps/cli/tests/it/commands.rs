@@ -216,7 +216,7 @@ fn a_read_without_a_majority_only_says_that_there_is_no_answer() {
         errors = said;
         code == Some(2)
     });
-    assert!(errors.contains("hint: do the nodes run"), "{errors}");
+    assert!(errors.contains("hint: are the nodes running"), "{errors}");
     for about_writes in ["unknown", "executed"] {
         assert!(!errors.contains(about_writes), "{errors}");
     }

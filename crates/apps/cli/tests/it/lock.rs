@@ -80,7 +80,7 @@ fn a_command_runs_while_the_lock_is_held_and_its_exit_code_comes_back() {
     let (code, shown, errors) = shell.run(&["lock", "l", "--", "sh", "-c", inside]);
     assert_eq!(code, Some(7), "{errors}");
     assert!(
-        shown.starts_with("held by ") && shown.ends_with("; 0 wait\n"),
+        shown.starts_with("held by ") && shown.ends_with("; 0 waiting\n"),
         "{shown}"
     );
     let (code, token, _) = shell.run(&["get", "k"]);
@@ -148,7 +148,7 @@ fn a_lock_that_is_taken_is_waited_for_and_freed_by_a_signal() {
     assert!(began.elapsed() >= Duration::from_millis(300));
 
     let next = shell.spawn(&["lock", "l", "--", "touch", "next"]);
-    let is_queued = || shell.run(&["lock", "l"]).1.ends_with("; 1 wait\n");
+    let is_queued = || shell.run(&["lock", "l"]).1.ends_with("; 1 waiting\n");
     wait_until("it waits", is_queued);
     kill_process(pid(&holder), Signal::TERM).unwrap();
     assert_eq!(told(holder).0, Some(128 + 15));

@@ -103,7 +103,7 @@ fn a_wiped_majority_does_not_form_an_empty_cluster() {
             "2",
         ]);
         let status = String::from_utf8_lossy(&ran.stdout);
-        let abstains = |id| format!("node {id} does not vote, because node 3 knows it");
+        let abstains = |id| format!("node {id} does not vote, because node 3 has recorded");
         status.contains(&abstains(1)) && status.contains(&abstains(2))
     });
     // The write waits for a leader through several election timeouts.

@@ -215,7 +215,7 @@ fn an_empty_node_gets_its_part_of_the_groups_and_another_one_goes() {
     assert!(apart(&nodes_of_groups(&cluster)[2]));
     let drained = printed(&cluster, &["shard", "drain", "4"]);
     assert!(
-        drained.ends_with("node 4 may go: `kontiki member remove 4`\n"),
+        drained.ends_with("node 4 can be removed: `kontiki member remove 4`\n"),
         "{drained}"
     );
     let groups = nodes_of_groups(&cluster);
@@ -225,7 +225,7 @@ fn an_empty_node_gets_its_part_of_the_groups_and_another_one_goes() {
     );
     let removed = printed(&cluster, &["member", "remove", "4"]);
     assert!(
-        removed.starts_with("node 4 is no member any longer"),
+        removed.starts_with("node 4 is no longer a member"),
         "{removed}"
     );
 }
@@ -305,7 +305,7 @@ fn a_node_without_a_replica_knows_who_leads_the_group_and_who_follows_on_a_dead_
         query["groups"][1]["leader"].as_u64()
     };
     let never = run(&["shard", "query", "99", "--endpoint", &endpoint]).stderr;
-    assert!(never.starts_with(b"error: configuration 99 is not known"));
+    assert!(never.starts_with(b"error: configuration 99 does not exist"));
     wait_until("the planned leader", || leader() == Some(2));
     cluster.kill_node(1);
     wait_until("its successor", || matches!(leader(), Some(3 | 4)));

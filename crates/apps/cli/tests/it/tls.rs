@@ -156,7 +156,7 @@ fn certificates_that_are_no_good_are_refused_at_the_start() {
     };
     let node = ours.node("node");
     fs::copy(ours.node("other").join("tls.key"), node.join("tls.key")).unwrap();
-    assert!(refusal(&node).contains("another certificate"));
+    assert!(refusal(&node).contains("is not the private key of"));
     let old = ours.0.join("old");
     ours.make(
         "node",
@@ -211,7 +211,7 @@ fn a_renewed_certificate_is_taken_without_a_restart() {
     // The key of another one.
     fs::copy(ours.node("other").join("tls.key"), node.join("tls.key")).unwrap();
     wait_until("the wrong one is refused", || {
-        log().contains("are refused, the old ones stay")
+        log().contains("were rejected; keeping the old ones")
     });
     get();
 }

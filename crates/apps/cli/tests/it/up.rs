@@ -128,7 +128,7 @@ fn a_node_that_dies_is_reported_and_the_others_serve_on() {
     let log = directory.path().join("log");
     wait_until("the death is reported", || {
         let text = std::fs::read_to_string(&log).unwrap();
-        text.contains("node 1 has ended: killed by SIGKILL; the others keep serving")
+        text.contains("node 1 has exited: killed by SIGKILL; the others keep serving")
     });
     wait_until("a new leader serves", || {
         let set = redis::cmd("SET").arg("a").arg("2").exec(&mut up.redis(1));
@@ -139,7 +139,7 @@ fn a_node_that_dies_is_reported_and_the_others_serve_on() {
     kill_process(pids[1], Signal::KILL).unwrap();
     wait_until("there is no majority", || {
         let text = std::fs::read_to_string(&log).unwrap();
-        text.contains("1 of 3 nodes are no majority")
+        text.contains("1 of 3 nodes are not a majority")
     });
     up.process.signal(Signal::INT);
     let stopped = up.process.wait_for_line("stopped").unwrap();

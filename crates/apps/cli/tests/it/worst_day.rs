@@ -95,7 +95,7 @@ async fn a_survivor_becomes_a_cluster_of_its_own() {
     assert!(errors.contains("2 of 3 nodes are here"), "{errors}");
     assert!(errors.contains("nothing is lost"), "{errors}");
     let (_, errors) = kontiki(&["recover", text(&one), "--into", text(&two)], 2);
-    assert!(errors.contains("is there and not empty"), "{errors}");
+    assert!(errors.contains("exists and is not empty"), "{errors}");
     let (_, errors) = kontiki(&["recover", text(&new), "--into", text(&into)], 2);
     assert!(errors.contains("holds no node's data"), "{errors}");
     assert!(!into.exists());
@@ -312,7 +312,7 @@ async fn is_repaired(cluster: &Cluster, at: usize, says: &str) {
         log_of(&directory, at).contains("this node can't read its data")
     });
     wait_until("it is repaired", || {
-        log_of(&directory, at).contains("everything is repaired")
+        log_of(&directory, at).contains("resync complete")
     });
     assert!(log_of(&directory, at).contains(says), "{says}");
     assert!(!aside.exists());
@@ -340,14 +340,14 @@ async fn a_node_repairs_its_log_and_its_engine_from_the_others() {
     cluster.kill_node(1);
     flip(&log(&cluster, 1), 20_000);
     fill(&client, 500..520).await;
-    heals(&mut cluster, 1, "come from the others").await;
+    heals(&mut cluster, 1, "resyncing the entries after").await;
 
     cluster.kill_node(2);
     let engine = cluster.data_dir(2).join("engine");
     let table = largest(&engine, &|name| name.contains("/tables/"));
     flip(&table, fs::read(&table).unwrap().len() / 2);
     fill(&client, 520..540).await;
-    heals(&mut cluster, 2, "everything comes from the others").await;
+    heals(&mut cluster, 2, "resyncing from a peer snapshot").await;
 
     // What was repaired carries a majority.
     cluster.kill_node(0);

@@ -28,7 +28,7 @@ pub(crate) fn dump_segments(
         if let Some(sequence) = segment_sequence(name) {
             dump_segment(disk, name, sequence, payloads, out)?;
         } else if spare_number(name).is_some() {
-            writeln!(out, "{name}: kept for later")?;
+            writeln!(out, "{name}: spare segment")?;
         }
     }
     Ok(())
@@ -55,7 +55,7 @@ fn dump_segment(
     let content = read_all(&*file).map_err(fail)?;
     writeln!(
         out,
-        "{name}: {} bytes, follows on a segment that ends at byte {}",
+        "{name}: {} bytes, follows a segment that ends at byte {}",
         header.bytes, header.previous.end
     )?;
     let segment = Segment {

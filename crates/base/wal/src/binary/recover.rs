@@ -118,7 +118,7 @@ fn remove_unused(disk: &dyn Disk, name: &str) -> Result<(), OpenError> {
         return Err(OpenError::Corrupt(CorruptError {
             file: disk.path(crate::open::IDENTITY_NAME),
             offset: 0,
-            expected: "the file that says whose log this is".into(),
+            expected: "the log's identity file".into(),
             found: format!("no such file, but the log {name}").into(),
         }));
     }
@@ -254,7 +254,7 @@ pub(super) fn read_header(
     read_full_at(file, &mut bytes, 0).map_err(Failure::on("read", disk.path(name)))?;
     SegmentHeader::parse(&bytes).map_err(|fault| {
         let found = match fault {
-            HeaderFault::Magic => "something that is no segment of a log",
+            HeaderFault::Magic => "a file that is not a log segment",
             HeaderFault::Checksum => "a header with a wrong checksum",
             HeaderFault::Version(found) => {
                 let file = disk.path(name);

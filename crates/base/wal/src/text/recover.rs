@@ -31,7 +31,7 @@ pub(crate) fn create(disk: &dyn Disk) -> Result<(), OpenError> {
         Some(name) => Err(OpenError::Corrupt(CorruptError {
             file: disk.path(IDENTITY_NAME),
             offset: 0,
-            expected: "the file that says whose log this is".into(),
+            expected: "the log's identity file".into(),
             found: format!("no such file, but the log {name}").into(),
         })),
         None => Ok(()),
@@ -166,7 +166,7 @@ impl Reading<'_> {
                     parse_metadata(&metadata).ok_or_else(|| CorruptError {
                         file: self.disk.path(&metadata_name(self.id)),
                         offset: 0,
-                        expected: "term, vote and base of the group, and the checksum of that"
+                        expected: "the group's term, vote and base, with a valid checksum"
                             .into(),
                         found: shown(&metadata),
                     })?;

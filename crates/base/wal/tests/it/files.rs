@@ -610,14 +610,14 @@ fn a_log_can_be_printed() {
     wal::dump_on(&disk, &Commands, &mut out).unwrap();
     let expected = "\
 log of node n1 of cluster 00000000000000c1, binary format
-segment-0000000000000001.wal: 4096 bytes, follows on a segment that ends at byte 0
+segment-0000000000000001.wal: 4096 bytes, follows a segment that ends at byte 0
   64: opened
   96: g4 term t1 voted for n2
     i1 t1 NO-OP
     i2 t1 SET name1 Jaggu
   200: g4 base i1 t1
   264: everything before is durable
-spare-0000000000000001.wal: kept for later
+spare-0000000000000001.wal: spare segment
 ";
     assert_eq!(String::from_utf8(out).unwrap(), expected);
 

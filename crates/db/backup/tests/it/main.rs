@@ -110,7 +110,7 @@ fn every_flipped_bit_and_every_cut_is_found() {
     }
     let longer = [&file[..], b"x"].concat();
     let error = read(&longer).unwrap_err().to_string();
-    assert!(error.contains("something follows on its end"), "{error}");
+    assert!(error.contains("trailing data after the end block"), "{error}");
 }
 
 /// The same for one of several blocks, whose order counts, too.
@@ -146,7 +146,7 @@ fn other_files_and_newer_backups_are_told_apart() {
         b"kontiki",
         b"REDIS0011\xfa\x09redis-ver",
     ] {
-        assert!(error(file).contains("this is no backup"));
+        assert!(error(file).contains("this is not a backup"));
     }
     let newer = error(b"kontiki backup 7\nwhatever");
     assert!(

@@ -232,7 +232,7 @@ impl Draft {
             let hint = match error.kind() {
                 ErrorKind::NotFound => "make the directory first",
                 ErrorKind::PermissionDenied => "choose a directory in which you may write",
-                _ => "choose another place",
+                _ => "choose another location",
             };
             let message = format!("cannot write {}", path.display());
             anyhow::Error::from(error).context(Hint::new(message, hint))

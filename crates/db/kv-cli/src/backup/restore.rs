@@ -45,7 +45,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct RestoreArgs {
     #[arg(
         value_name = "FILE|URL",
-        help = "What `kontiki backup` wrote: a file, or an object (s3://bucket/name, gs://, az://)"
+        help = "The backup: a file, or an object (s3://bucket/name, gs://, az://)"
     )]
     from: String,
     #[command(flatten)]

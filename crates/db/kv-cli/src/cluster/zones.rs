@@ -31,7 +31,7 @@ enum ZonesChange {
     ///
     /// Writes wait while fewer zones have reachable voters. With 1, any majority is enough.
     Commit {
-        /// How many.
+        /// The number of zones.
         zones: u32,
         #[command(flatten)]
         client: ClientArgs,

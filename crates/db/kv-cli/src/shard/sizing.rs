@@ -20,7 +20,7 @@ impl FromStr for Range {
         let (least, most) = text.split_once('-').unwrap_or((text, text));
         let number = |text: &str| text.trim().parse::<u32>();
         let (Ok(least), Ok(most)) = (number(least), number(most)) else {
-            return Err("write the fewest and the most groups, such as 1-8".to_owned());
+            return Err("write the minimum and maximum number of groups, such as 1-8".to_owned());
         };
         let checked = shards::Sizing::new(least, most, None, None);
         checked.map_err(|error| error.to_string())?;

@@ -117,7 +117,7 @@ impl Cluster {
             (ahead_ms.unsigned_abs() > ASTRAY_MS).then(|| (node.id, describe_error(ahead_ms)))
         });
         let lines = errors.map(|(id, error)| {
-            format!("\nthe clock of node {id} is {error}: the cluster goes by the majority's\n")
+            format!("\nthe clock of node {id} is {error}: the cluster uses the majority's time\n")
         });
         lines.collect()
     }

@@ -116,7 +116,7 @@ fn a_wrong_clock_is_named() {
     leader.members[0].clock_ahead_ms = Some(-3_700_000);
     let statuses = BTreeMap::from([(id, (address, leader)), status(2, Role::Follower, 3)]);
     let text = summarise(&statuses, &BTreeMap::new()).table();
-    let told = "\nthe clock of node 1 is 1 h 1 min behind: the cluster goes by the majority's\n";
+    let told = "\nthe clock of node 1 is 1 h 1 min behind: the cluster uses the majority's time\n";
     assert!(text.contains(told), "{text}");
 }
 

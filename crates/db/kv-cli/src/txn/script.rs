@@ -31,7 +31,7 @@ pub(super) fn parse(text: &str) -> Result<TxnRequest, String> {
 
 /// `value("key") = "text"`, `exists("key")`.
 fn compare(line: &str) -> Result<Compare, String> {
-    let refused = || format!("{line:?} is no comparison: write value(\"key\") = \"text\"");
+    let refused = || format!("{line:?} is not a comparison: write value(\"key\") = \"text\"");
     let (target, rest) = line.split_once('(').ok_or_else(refused)?;
     let (key, rest) = word(rest.trim_start(), &[')'])?;
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(refused)?;
@@ -63,7 +63,7 @@ fn compare(line: &str) -> Result<Compare, String> {
     let (constant, rest) = word(rest.trim_start(), &[])?;
     let constant = constant.ok_or_else(refused)?;
     if !rest.trim().is_empty() {
-        return Err(format!("what does {:?} mean here?", rest.trim()));
+        return Err(format!("unexpected {:?} after the comparison", rest.trim()));
     }
     let number = |text: &[u8]| {
         let number = std::str::from_utf8(text)
@@ -105,7 +105,7 @@ fn operation(line: &str) -> Result<Operation, String> {
     let texts: Vec<&str> = texts.iter().map(|text| &**text).collect();
     let kind = match texts[..] {
         [.., flag] | [_, flag, ..] if flag.starts_with("--") && !flag.starts_with("--prefix") => {
-            return Err(format!("{flag} is not known in a transaction"));
+            return Err(format!("{flag} is not supported in a transaction"));
         }
         ["put", _, _] => Kind::Put(pb::PutRequest {
             key: bytes(1),
@@ -121,7 +121,7 @@ fn operation(line: &str) -> Result<Operation, String> {
             ..Default::default()
         }),
         ["del", "--prefix", ..] | ["del", _, "--prefix"] => {
-            return Err("del takes keys here, no prefix".to_owned());
+            return Err("del --prefix is not supported in a transaction".to_owned());
         }
         ["del", _, ..] => Kind::Delete(pb::DeleteRequest {
             keys: (1..words.len()).map(bytes).collect(),
@@ -138,17 +138,17 @@ fn operation(line: &str) -> Result<Operation, String> {
             let by = texts.get(2).map_or(Ok(1), |by| by.parse());
             Kind::Increment(pb::IncrementRequest {
                 key: bytes(1),
-                by: by.map_err(|_| format!("{:?} is no whole number", texts[2]))?,
+                by: by.map_err(|_| format!("{:?} is not an integer", texts[2]))?,
                 fence: None,
                 once: None,
             })
         }
         ["put" | "get" | "append" | "incr" | "del", ..] => {
-            return Err(format!("{} has too few or too many words", texts[0]));
+            return Err(format!("{} has the wrong number of arguments", texts[0]));
         }
         _ => {
             return Err(format!(
-                "{:?} is no operation: write put, get, del, append or incr",
+                "{:?} is not an operation: write put, get, del, append or incr",
                 texts.first().unwrap_or(&"")
             ));
         }
@@ -185,7 +185,7 @@ fn word<'a>(text: &'a str, ends: &[char]) -> Result<(Option<Vec<u8>>, &'a str), 
                                 let digits = text.get(at + 1..at + 3).unwrap_or("");
                                 bytes.nth(1);
                                 u8::from_str_radix(digits, 16)
-                                    .map_err(|_| format!("\\x{digits} is no byte"))?
+                                    .map_err(|_| format!("\\x{digits} is not a valid byte escape"))?
                             }
                             other => other,
                         });
@@ -246,9 +246,9 @@ mod tests {
     fn what_makes_no_sense_is_named_with_its_line() {
         for (script, expected) in [
             ("", "the script has no operation"),
-            ("put a b", "line 1: \"put a b\" is no comparison"),
-            ("\nput a", "line 2: put has too few or too many words"),
-            ("\nfly a", "line 2: \"fly\" is no operation"),
+            ("put a b", "line 1: \"put a b\" is not a comparison"),
+            ("\nput a", "line 2: put has the wrong number of arguments"),
+            ("\nfly a", "line 2: \"fly\" is not an operation"),
             ("\nput a \"b", "line 2: a quotation mark"),
             (
                 "version(\"a\") = \"x\"",
@@ -259,7 +259,7 @@ mod tests {
                 "lease(\"a\") = \"0\"",
                 "line 1: \"lease\" can't be compared",
             ),
-            ("\nget a --rev=3", "line 2: --rev=3 is not known"),
+            ("\nget a --rev=3", "line 2: --rev=3 is not supported"),
             ("\nget a\n\nget a\n\nget a", "line 6: nothing may follow"),
         ] {
             let error = parse(script).unwrap_err();

@@ -107,7 +107,7 @@ impl Child {
             .spawn()
             .with_context(|| format!("cannot start node {id}"))?;
         let input = child.stdin.take();
-        let process = child.id().context("it has ended at once")?;
+        let process = child.id().context("it exited immediately")?;
         let (kill, killed) = oneshot::channel();
         tokio::spawn(watch(usize::from(node.at), child, killed, events.clone()));
         Ok(Self {
@@ -161,7 +161,7 @@ async fn watch(
     }
     let how = match child.wait().await {
         Ok(status) => describe(status),
-        Err(error) => End::Otherwise(format!("its end could not be observed ({error})")),
+        Err(error) => End::Otherwise(format!("its exit status is unknown ({error})")),
     };
     // The receiver is gone when the parent itself is exiting.
     let _ended = events.send(Event::Ended { node, how }).await;

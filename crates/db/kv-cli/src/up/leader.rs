@@ -29,7 +29,7 @@ pub(crate) async fn lead_from_first(options: Result<Options>) -> Option<Led> {
     match timeout(TIMEOUT, transfer(options)).await {
         Ok(Ok(led)) => led,
         Ok(Err(error)) => {
-            tracing::info!(target: LOG_TARGET, "the first node does not lead: {error:#}");
+            tracing::info!(target: LOG_TARGET, "cannot make the first node the leader: {error:#}");
             None
         }
         Err(_) => None,
@@ -64,7 +64,7 @@ async fn transfer(options: Result<Options>) -> Result<Option<Led>> {
         return Ok(led(leader.node_id));
     }
     let moved = committed(client.transfer_leadership(Some(1)).await);
-    Ok(led(moved.context("the leadership stays where it is")?))
+    Ok(led(moved.context("leadership transfer failed")?))
 }
 
 /// Whether the first node can take over at once, and the cluster prefers no other leader.

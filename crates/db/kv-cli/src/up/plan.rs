@@ -78,7 +78,7 @@ impl Plan {
             (1..=NODES_MAX).contains(&wanted),
             Hint::new(
                 format!("--nodes {wanted}"),
-                format!("choose 1 to {NODES_MAX}; odd numbers make sense")
+                format!("choose 1 to {NODES_MAX}; an odd number is recommended")
             )
         );
         let old = read_shape(&args.data_dir)?;
@@ -206,7 +206,7 @@ fn check_ports(args: &UpArgs, count: u16) -> Result<()> {
         ensure!(
             port > 0 && port.checked_add(count - 1).is_some(),
             Hint::new(
-                format!("{flag} {port}: there are no {count} ports from there"),
+                format!("{flag} {port}: {count} consecutive ports from here are out of range"),
                 "choose a lower one, above 0"
             )
         );
@@ -316,7 +316,7 @@ fn read_shape(directory: &Path) -> Result<Option<Shape>> {
         entries.flatten().all(|entry| is_lock(&entry)),
         Hint::new(
             format!(
-                "{} is not empty and no cluster of `kontiki up`",
+                "{} is not empty, and is not a cluster of `kontiki up`",
                 directory.display()
             ),
             "choose another --data-dir; a single node's directory is for `kontiki serve`"
@@ -425,7 +425,7 @@ mod tests {
         args.line_port = None;
         args.http_port = 65_534;
         let error = Plan::new(&args).unwrap_err();
-        assert!(error.to_string().contains("no 3 ports"), "{error}");
+        assert!(error.to_string().contains("3 consecutive ports"), "{error}");
     }
 
     #[test]

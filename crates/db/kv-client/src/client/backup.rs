@@ -91,7 +91,7 @@ async fn begin(target: &Target, request: Request<BackupRequest>) -> Result<Backu
             pieces,
         })
     };
-    let late = || Status::deadline_exceeded("the node did not begin in time");
+    let late = || Status::deadline_exceeded("the node did not start the backup in time");
     timeout(FIRST_PIECE_MAX, begun)
         .await
         .unwrap_or_else(|_| Err(late()))
@@ -110,7 +110,7 @@ impl Backup {
         match timeout(SILENCE_MAX, self.pieces.message()).await {
             Ok(Ok(piece)) => Ok(piece.map(|piece| piece.data)),
             Ok(Err(status)) => Err(Failed::new(&status)),
-            Err(_) => Err(Failed::new(&Status::unavailable("the node fell silent"))),
+            Err(_) => Err(Failed::new(&Status::unavailable("the node stopped responding"))),
         }
     }
 }

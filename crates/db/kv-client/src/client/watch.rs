@@ -109,7 +109,7 @@ impl Watch {
                         }
                         Ok(Ok(None)) => Status::unavailable("the node ended the watch"),
                         Ok(Err(status)) => status,
-                        Err(_) => Status::unavailable("the node is silent"),
+                        Err(_) => Status::unavailable("the node stopped responding"),
                     };
                     let target = target.clone();
                     self.call = None;

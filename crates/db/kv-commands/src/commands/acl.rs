@@ -27,7 +27,7 @@ const ACL: &[Spec] = &[
     Spec::local("acl|genpass", -2).flags(QUIET).docs(
         "server",
         "6.0.0",
-        "A password that nobody can guess.",
+        "Generates a secure random password.",
     ),
     Spec::local("acl|getuser", 3)
         .flags(ADMIN)
@@ -43,7 +43,7 @@ const ACL: &[Spec] = &[
     Spec::local("acl|log", -2).flags(ADMIN).docs(
         "server",
         "6.0.0",
-        "What clients of this node were not allowed to do.",
+        "The ACL denials on this node.",
     ),
     Spec::local("acl|save", 2).flags(ADMIN).docs(
         "server",
@@ -65,4 +65,4 @@ const ACL: &[Spec] = &[
 ];
 
 pub(crate) const SPECS: &[Spec] =
-    &[Spec::container("acl", ACL).docs("server", "6.0.0", "Users, and what they may do.")];
+    &[Spec::container("acl", ACL).docs("server", "6.0.0", "Manages users and their permissions.")];

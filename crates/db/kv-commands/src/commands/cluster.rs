@@ -6,9 +6,9 @@ use crate::spec::{Control, Spec};
 
 const CLUSTER: &[Spec] = &[
     Spec::local("cluster|info", 2).docs("cluster", "3.0.0", "The state of the cluster."),
-    Spec::local("cluster|nodes", 2).docs("cluster", "3.0.0", "This node."),
-    Spec::local("cluster|slots", 2).docs("cluster", "3.0.0", "Who leads which slots."),
-    Spec::local("cluster|shards", 2).docs("cluster", "7.0.0", "Who leads which slots."),
+    Spec::local("cluster|nodes", 2).docs("cluster", "3.0.0", "The nodes and their slots."),
+    Spec::local("cluster|slots", 2).docs("cluster", "3.0.0", "The slot ranges and their leaders."),
+    Spec::local("cluster|shards", 2).docs("cluster", "7.0.0", "The slot ranges and their leaders."),
     Spec::local("cluster|myid", 2).docs("cluster", "3.0.0", "This node's name."),
     Spec::local("cluster|keyslot", 3).docs("cluster", "3.0.0", "The slot of a key."),
     Spec::listing("cluster|countkeysinslot", 3, count_keys_in_slot).docs(
@@ -34,29 +34,29 @@ const CLUSTER: &[Spec] = &[
     Spec::local("cluster|leader", 2).docs(
         "cluster",
         "7.2.0",
-        "The number of the leader; not in Redis.",
+        "The leader's node id; not in Redis.",
     ),
     Spec::control("cluster|migrateslots", -7, Control::MigrateSlots)
         .flags(Flags::ADMIN)
         .docs(
             "cluster",
             "9.0.0",
-            "Gives slots to the group that a node leads.",
+            "Migrates slots to the group that a node leads.",
         ),
     Spec::control("cluster|cancelslotmigrations", 2, Control::CancelMigrations)
         .flags(Flags::ADMIN)
-        .docs("cluster", "9.0.0", "Leaves all slots where they are."),
+        .docs("cluster", "9.0.0", "Cancels all slot migrations."),
     Spec::local("cluster|getslotmigrations", 2).docs(
         "cluster",
         "9.0.0",
-        "The slots that are on their way.",
+        "Lists the slot migrations.",
     ),
     Spec::control("cluster|migration", -3, Control::Migration)
         .flags(Flags::ADMIN)
         .docs(
             "cluster",
             "8.4.0",
-            "IMPORT: slots come to a group that this node leads; STATUS; CANCEL.",
+            "IMPORT migrates slots to a group that this node leads; STATUS; CANCEL.",
         ),
     Spec::local("cluster|help", 2).docs("cluster", "5.0.0", "The subcommands."),
 ];
@@ -64,5 +64,5 @@ const CLUSTER: &[Spec] = &[
 pub(crate) const SPECS: &[Spec] = &[Spec::container("cluster", CLUSTER).flags(Flags::NONE).docs(
     "cluster",
     "3.0.0",
-    "To cluster clients this looks like a cluster of one node.",
+    "Cluster topology and slot migration.",
 )];

@@ -13,37 +13,37 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::local("ping", -1).flags(Flags::FAST).docs(
         "connection",
         "1.0.0",
-        "Answers, so the connection works.",
+        "Tests the connection.",
     ),
     Spec::local("echo", 2).flags(Flags::FAST).docs(
         "connection",
         "1.0.0",
-        "Answers with its argument.",
+        "Returns its argument.",
     ),
     Spec::local("quit", -1)
         .flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE))
         .docs("connection", "1.0.0", "Closes the connection."),
     Spec::local("reset", 1)
         .flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE))
-        .docs("connection", "6.2.0", "Makes the connection like new."),
+        .docs("connection", "6.2.0", "Resets the connection's state."),
     Spec::local("select", 2).flags(Flags::FAST).docs(
         "connection",
         "1.0.0",
-        "Chooses a database; there is only number 0.",
+        "Selects a database, from 0 to 15.",
     ),
     Spec::control("auth", -2, Control::Auth)
         .flags(SIGN_IN)
         .docs(
             "connection",
             "1.0.0",
-            "Says who the client is, with a password.",
+            "Authenticates the connection.",
         ),
     Spec::control("hello", -1, Control::Hello)
         .flags(SIGN_IN)
         .docs(
             "connection",
             "6.0.0",
-            "Chooses the version of the protocol.",
+            "Negotiates the protocol version.",
         ),
 ];
 
@@ -68,19 +68,19 @@ const CLIENT: &[Spec] = &[
     Spec::local("client|setinfo", 4).flags(QUIET).docs(
         "connection",
         "7.2.0",
-        "Notes which library the client uses.",
+        "Sets the client's library name or version.",
     ),
     Spec::local("client|info", 2).flags(QUIET).docs(
         "connection",
         "6.2.0",
-        "What is known about the connection.",
+        "Information about the connection.",
     ),
     Spec::local("client|list", -2)
         .flags(QUIET.with(Flags::ADMIN))
         .docs(
             "connection",
             "2.4.0",
-            "What is known about all connections.",
+            "Information about all connections.",
         ),
     Spec::local("client|kill", -3)
         .flags(QUIET.with(Flags::ADMIN))
@@ -95,7 +95,7 @@ const CLIENT: &[Spec] = &[
     Spec::local("client|no-touch", 3).flags(QUIET).docs(
         "connection",
         "7.2.0",
-        "Accepted: reads leave no trace.",
+        "Accepted: access times are not tracked.",
     ),
     Spec::local("client|reply", 3)
         .flags(QUIET)

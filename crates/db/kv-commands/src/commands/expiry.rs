@@ -153,18 +153,18 @@ pub(crate) const SPECS: &[Spec] = &[
         .growth(Growth::Replaces)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
-        .docs("generic", "1.0.0", "Lets a key expire after seconds."),
+        .docs("generic", "1.0.0", "Sets a key's TTL in seconds."),
     Spec::write("pexpire", -3, pexpire)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
-        .docs("generic", "2.6.0", "Lets a key expire after milliseconds."),
+        .docs("generic", "2.6.0", "Sets a key's TTL in milliseconds."),
     Spec::write("expireat", -3, expireat)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
         .docs(
             "generic",
             "1.2.0",
-            "Lets a key expire at a time in seconds.",
+            "Sets a key's expiry as a Unix time in seconds.",
         ),
     Spec::write("pexpireat", -3, pexpireat)
         .flags(Flags::FAST)
@@ -172,20 +172,20 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "generic",
             "2.6.0",
-            "Lets a key expire at a time in milliseconds.",
+            "Sets a key's expiry as a Unix time in milliseconds.",
         ),
     Spec::write("persist", 2, persist)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
-        .docs("generic", "2.2.0", "Lets a key live for ever."),
+        .docs("generic", "2.2.0", "Removes a key's expiry."),
     Spec::read("ttl", 2, meta, ttl)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
-        .docs("generic", "1.0.0", "The seconds that a key has left."),
+        .docs("generic", "1.0.0", "A key's TTL in seconds."),
     Spec::read("pttl", 2, meta, pttl)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
-        .docs("generic", "2.6.0", "The milliseconds that a key has left."),
+        .docs("generic", "2.6.0", "A key's TTL in milliseconds."),
     Spec::read("expiretime", 2, meta, expiretime)
         .flags(Flags::FAST)
         .keys(Keys::ONE)

@@ -159,7 +159,7 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::listing("scan", -2, scan).docs(
         "generic",
         "2.8.0",
-        "Some of the keys, and where to go on.",
+        "Iterates over the keys with a cursor.",
     ),
     Spec::listing("randomkey", 1, randomkey).docs("generic", "1.0.0", "Some key."),
     Spec::listing("dbsize", 1, dbsize).flags(Flags::FAST).docs(
@@ -173,7 +173,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "generic",
             "1.0.0",
-            "Gives a key another name, replacing what has it.",
+            "Renames a key, overwriting the destination.",
         ),
     Spec::write("renamenx", 3, renamenx)
         .growth(Growth::Unbounded)
@@ -182,6 +182,6 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "generic",
             "1.0.0",
-            "Gives a key another name if nothing has it.",
+            "Renames a key if the destination does not exist.",
         ),
 ];

@@ -36,12 +36,12 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "generic",
             "7.2.0",
-            "Takes a lock, waiting for it if asked to, and answers with its token.",
+            "Acquires a lock, optionally waiting for it, and returns its fencing token.",
         ),
     Spec::write("kontiki.extend", 4, extend)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
-        .docs("generic", "7.2.0", "Holds a lock for longer."),
+        .docs("generic", "7.2.0", "Renews a lock."),
     Spec::write("kontiki.unlock", 3, unlock)
         .flags(Flags::FAST)
         .keys(Keys::ONE)

@@ -60,7 +60,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .growth(Growth::Replaces)
         .flags(COUNTER)
         .keys(Keys::ONE)
-        .docs("string", "1.0.0", "Takes 1 from a number."),
+        .docs("string", "1.0.0", "Subtracts 1 from a number."),
     Spec::write("incrby", 3, incrby)
         .growth(Growth::Replaces)
         .flags(COUNTER)
@@ -70,7 +70,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .growth(Growth::Replaces)
         .flags(COUNTER)
         .keys(Keys::ONE)
-        .docs("string", "1.0.0", "Takes from a number."),
+        .docs("string", "1.0.0", "Subtracts from a number."),
     Spec::write("incrbyfloat", 3, incrbyfloat)
         .flags(COUNTER)
         .keys(Keys::ONE)

@@ -40,7 +40,7 @@ fn freq(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
 }
 
 const OBJECT: &[Spec] = &[
-    call!("object|encoding").docs("generic", "2.2.3", "How Redis would keep the value."),
+    call!("object|encoding").docs("generic", "2.2.3", "The encoding that Redis would use for the value."),
     Spec::read("object|refcount", 3, meta, refcount)
         .keys(Keys::SECOND)
         .docs("generic", "2.2.3", "How many keys share the value: one."),
@@ -66,7 +66,7 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::container("object", OBJECT).flags(Flags::NONE).docs(
         "generic",
         "2.2.3",
-        "What is known about a value.",
+        "Inspects a value.",
     ),
-    Spec::container("memory", MEMORY).docs("server", "4.0.0", "What memory is used for."),
+    Spec::container("memory", MEMORY).docs("server", "4.0.0", "Inspects memory usage."),
 ];

@@ -76,7 +76,7 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::local("readonly", 1).flags(Flags::FAST).docs(
         "cluster",
         "3.0.0",
-        "Lets reads of this connection be a little old.",
+        "Allows bounded-staleness reads on this connection.",
     ),
     Spec::local("readwrite", 1).flags(Flags::FAST).docs(
         "cluster",
@@ -108,7 +108,7 @@ const CONFIG: &[Spec] = &[
     Spec::local("config|resetstat", 2).flags(OPERATOR).docs(
         "server",
         "2.0.0",
-        "Starts the statistics from zero.",
+        "Resets the statistics.",
     ),
     Spec::local("config|rewrite", 2).flags(OPERATOR).docs(
         "server",
@@ -122,4 +122,4 @@ pub(crate) const CONFIG_SPECS: &[Spec] =
     &[Spec::container("config", CONFIG).docs("server", "2.0.0", "Parameters of the server.")];
 
 pub(crate) const INFO_SPECS: &[Spec] =
-    &[Spec::local("info", -1).docs("server", "1.0.0", "What the server does, as text.")];
+    &[Spec::local("info", -1).docs("server", "1.0.0", "Server information and statistics.")];

@@ -54,7 +54,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "string",
             "1.0.0",
-            "The values of several keys, all at the same moment.",
+            "The values of several keys, read atomically.",
         ),
     Spec::read("strlen", 2, length, zero_if_absent)
         .flags(Flags::FAST)

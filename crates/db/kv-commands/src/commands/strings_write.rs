@@ -323,7 +323,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "string",
             "1.0.0",
-            "Stores a value and answers with the old one.",
+            "Stores a value and returns the old one.",
         ),
     Spec::write("getdel", 2, getdel)
         .flags(Flags::FAST)
@@ -331,7 +331,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "string",
             "6.2.0",
-            "Answers with the value and deletes the key.",
+            "Returns the value and deletes the key.",
         ),
     Spec::write("delex", -2, delex)
         .flags(Flags::FAST)
@@ -351,7 +351,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "string",
             "6.2.0",
-            "Answers with the value and changes the expiry.",
+            "Returns the value and changes the expiry.",
         ),
     Spec::write("append", 3, append)
         .flags(Flags::DENYOOM.with(Flags::FAST))
@@ -373,7 +373,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "string",
             "1.0.1",
-            "Stores several values at the same moment.",
+            "Stores several values atomically.",
         ),
     call!("msetex").since_level_5().docs(
         "string",

@@ -17,22 +17,22 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "transactions",
             "1.2.0",
-            "Runs what was queued, all at one moment.",
+            "Runs the queued commands atomically.",
         ),
     Spec::control("discard", 1, Control::Discard)
         .flags(CONTROL)
-        .docs("transactions", "2.0.0", "Forgets what was queued."),
+        .docs("transactions", "2.0.0", "Discards the queued commands."),
     Spec::control("watch", -2, Control::Watch)
         .flags(CONTROL)
         .keys(Keys::ALL)
         .docs(
             "transactions",
             "2.2.0",
-            "Lets the next transaction run only if these keys stay as they are.",
+            "Aborts the next transaction if any of these keys changes.",
         ),
     Spec::control("unwatch", 1, Control::Unwatch)
         .only_flags(CONTROL)
-        .docs("transactions", "2.2.0", "Forgets what was watched."),
+        .docs("transactions", "2.2.0", "Unwatches all keys."),
     Spec::control("kontiki.once", -3, Control::Once)
         .flags(CONTROL.with(Flags::MOVABLE_KEYS))
         .docs(

@@ -24,7 +24,7 @@ pub(super) fn put_request(buf: &mut BytesMut, name: RequestName<'_>) {
 }
 
 pub(super) fn take_request<'a>(input: &mut &'a [u8]) -> Result<RequestName<'a>, DecodeError> {
-    let bytes = take_string(input, "the name of a request", REQUEST_NAME_BYTES_MAX)?;
+    let bytes = take_string(input, "an idempotency key", REQUEST_NAME_BYTES_MAX)?;
     let sequence = take_number(input, "a sequence number")?;
     let previous = match take_number(input, "a slot")? {
         0 => None,
@@ -49,7 +49,7 @@ pub(super) fn take_once<'a>(input: &mut &'a [u8]) -> Result<Once<'a>, DecodeErro
     let name = take_request(input)?;
     // One level only: bytes from outside must not choose how deep this goes.
     if let Some(&opcode @ (ONCE | RESTORE | SYSTEM)) = input.first() {
-        let (what, value) = ("opcode of a named request", u64::from(opcode));
+        let (what, value) = ("opcode of an idempotent request", u64::from(opcode));
         return Err(DecodeError::Unknown { what, value });
     }
     let command = Command::decode(input)?;

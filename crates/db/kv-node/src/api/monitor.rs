@@ -250,11 +250,11 @@ impl Monitor {
             Role::Leader if full_disk.is_alone() => {
                 "it refuses writes, and no other node can take them"
             }
-            Role::Leader => "another node is to lead",
+            Role::Leader => "it is transferring leadership",
             _ if full_disk.is_found_by(Finder::Log) => {
                 "it can't write its log and falls behind; the leader answers its reads"
             }
-            _ => "it leaves leading to others",
+            _ => "it avoids becoming the leader",
         };
         let text = format!("the disk of node {own} is full: {meaning}; free some space in {dir}");
         Some(text.into())
@@ -264,9 +264,9 @@ impl Monitor {
         let witness = self.home.transport.witness_of_lost_data()?.get();
         let own = self.node_id().get();
         let text = format!(
-            "node {own} does not vote, because node {witness} knows it by an earlier data \
-             directory; if most nodes have lost their data, keep the directory of node {witness} \
-             and see `kontiki recover --help`"
+            "node {own} does not vote, because node {witness} has recorded an earlier data \
+             directory for it; if most nodes have lost their data, keep the directory of node \
+             {witness} and see `kontiki recover --help`"
         );
         Some(text.into())
     }

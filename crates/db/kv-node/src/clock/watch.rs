@@ -50,13 +50,13 @@ pub(crate) enum Disruption {
 impl fmt::Display for Disruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::WallSet { by } => write!(f, "the time of day was set by {by:?}"),
-            Self::Leapt { by } => write!(f, "the clock leapt by {by:?}, or the machine slept"),
+            Self::WallSet { by } => write!(f, "the wall clock was stepped by {by:?}"),
+            Self::Leapt { by } => write!(f, "the clock jumped by {by:?}, or the machine was suspended"),
             Self::WrongRate { ppm } => write!(
                 f,
-                "the clock is corrected at {ppm} millionths, which is more than leases allow for"
+                "the clock is slewed at {ppm} ppm, which exceeds the drift that leases tolerate"
             ),
-            Self::Paused { by } => write!(f, "this process stood still for {by:?}"),
+            Self::Paused { by } => write!(f, "this process was paused for {by:?}"),
         }
     }
 }

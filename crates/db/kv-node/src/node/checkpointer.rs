@@ -166,7 +166,7 @@ impl CheckpointThread {
                 let replicas = self.shared.replicas.all();
                 for replica in replicas.iter().filter(|it| finish && is_worth_saving(it)) {
                     if !self.persist(replica, |_| Spares::Keep)? {
-                        tracing::warn!("what is not written down will be replayed from the log");
+                        tracing::warn!("the final checkpoint failed; changes will be replayed from the log");
                     }
                 }
                 return Ok(());
@@ -264,11 +264,11 @@ impl CheckpointThread {
     fn deal_with_damage(&self) -> Result<(), String> {
         if repair::is_possible(&self.shared) {
             self.shared.damaged.store(true, Ordering::Release);
-            return Err("some of its data isn't what was written".to_owned());
+            return Err("some of its data is corrupt".to_owned());
         }
         tracing::error!(
-            "some of the data in {} can't be read any more, and this node can't get it from others by \
-             itself; the rest is served",
+            "some of the data in {} is unreadable, and this node can't resync it from its peers \
+             automatically; the rest is still served",
             self.shared.config.data_dir.display()
         );
         Ok(())
@@ -311,7 +311,7 @@ impl CheckpointThread {
             }
             Err(error) if error.is_disk_full() => {
                 if full_disk.state(Finder::Checkpoint, true) {
-                    tracing::error!("{error}; this node takes no writes until then");
+                    tracing::error!("{error}; this node refuses writes until then");
                 }
                 return Ok(false);
             }
@@ -355,14 +355,14 @@ impl CheckpointThread {
         }
         if full {
             tracing::error!(
-                "the disk of {} is full ({} MiB left): this node takes no writes until there is \
-                 space again; reads go on",
+                "the disk of {} is full ({} MiB left): this node refuses writes until there is \
+                 space again; reads continue",
                 dir.display(),
                 free >> 20
             );
         } else {
             tracing::info!(
-                "the disk of {} has space again: writes go on",
+                "the disk of {} has space again: writes resume",
                 dir.display()
             );
         }

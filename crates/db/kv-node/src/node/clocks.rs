@@ -75,11 +75,11 @@ impl Clocks {
         if self.sure != Some(bounds.is_some()) {
             self.sure = Some(bounds.is_some());
             if bounds.is_some() {
-                tracing::info!("the system's clock is synchronised and says how wrong it may be");
+                tracing::info!("the system's clock is synchronised and reports an error bound");
             } else {
                 tracing::warn!(
-                    "the system's clock isn't synchronised, or doesn't say how wrong it may be: \
-                     reads ask a majority; chrony and ntpd say it"
+                    "the system's clock isn't synchronised, or reports no error bound: reads fall \
+                     back to a quorum; chrony and ntpd provide the bound"
                 );
             }
         }

@@ -182,19 +182,19 @@ impl Host for Shell {
                 metrics.entry_bytes.record(float(bytes));
             }
             Notice::CalendarWrong { ahead_ms } => tracing::warn!(
-                "the cluster's time of day was {} and is put right; no time to live changes",
+                "the cluster's wall-clock time was {} and is being corrected; TTLs are unaffected",
                 describe_error(ahead_ms)
             ),
             Notice::SlowDisk => tracing::warn!(
-                "{own} gives leadership away: its disk is much slower than the others'"
+                "{own} transfers leadership: its disk is much slower than the others'"
             ),
             Notice::FullDisk { to } => {
-                tracing::warn!("{own} gives leadership to {to}, because its own disk is full");
+                tracing::warn!("{own} transfers leadership to {to}, because its own disk is full");
             }
-            Notice::CutOff { to } => tracing::info!("{own} gives {} to {to}", self.replica.group),
+            Notice::CutOff { to } => tracing::info!("{own} is partitioned: transferring the leadership of {} to {to}", self.replica.group),
             Notice::BetterZone { to, result } => match result {
-                Ok(()) => tracing::info!("handing over to {to}, which is in a more preferred zone"),
-                Err(error) => tracing::debug!("could not hand over to {to}: {error}"),
+                Ok(()) => tracing::info!("transferring leadership to {to}, which is in a more preferred zone"),
+                Err(error) => tracing::debug!("could not transfer leadership to {to}: {error}"),
             },
         }
     }

@@ -370,7 +370,7 @@ impl ReplicaHandle {
             });
         }
         if members().is_voter(node) || self.transport.knows_store(node) {
-            tracing::warn!("{node} can't read its data: it begins again without a vote");
+            tracing::warn!("{node} can't read its data: it rejoins as a learner");
             // It comes back at once, and to other groups by itself: see `renewing.rs`.
             self.dismiss(node).await?;
         }

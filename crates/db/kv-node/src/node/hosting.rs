@@ -104,7 +104,7 @@ fn parse(file: &Path, text: &str) -> Result<Vec<NodeId>, StartError> {
     let voters = voters.ok_or_else(|| malformed(2, "expected `voters` and numbers"))?;
     let voters = voters.split(',').filter(|it| !it.is_empty());
     let voters: Result<Vec<_>, _> = voters.map(str::parse).collect();
-    let voters = voters.map_err(|_| malformed(2, "expected numbers with commas between them"))?;
+    let voters = voters.map_err(|_| malformed(2, "expected comma-separated numbers"))?;
     Ok(voters.into_iter().map(NodeId::new).collect())
 }
 
@@ -196,7 +196,7 @@ impl ReplicaHandle {
             Ok(panic) => std::panic::resume_unwind(panic),
             Err(_) => unreachable!("the task is never aborted"),
         })?;
-        tracing::info!("{} takes part in {group}", self.node().identity.node);
+        tracing::info!("{} hosts a replica of {group}", self.node().identity.node);
         self.node().replicas.add(Arc::clone(&begun.host.replica));
         self.node().inbox.control(Control::Host(Box::new(begun)));
         Ok(())

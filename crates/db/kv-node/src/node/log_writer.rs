@@ -307,7 +307,7 @@ impl LogWriter {
                 Ok(()) => {
                     if reported {
                         self.shared.full_disk.state(Finder::Log, false);
-                        tracing::info!("the disk has space again: the log goes on");
+                        tracing::info!("the disk has space again: log writes resume");
                     }
                     return Ok(true);
                 }

@@ -47,9 +47,9 @@ enum RenewError {
     Shards(#[from] ShardError),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the other nodes are about to go on without this one")]
+    #[error("waiting for the other nodes to remove this replica")]
     Waiting,
-    #[error("the node ends")]
+    #[error("the node is shutting down")]
     Ending,
 }
 
@@ -62,7 +62,7 @@ impl ReplicaHandle {
     /// Resyncs a lost group, retrying indefinitely.
     pub(crate) async fn renew(self, group: GroupId) {
         let own = self.node().identity.node;
-        tracing::warn!("{own} can't read what it had of {group}, and gets it from the others");
+        tracing::warn!("{own} can't read its replica of {group}, and will resync it from its peers");
         let mut is_told = false;
         loop {
             match self.renew_once(group, &mut is_told).await {
@@ -86,7 +86,8 @@ impl ReplicaHandle {
             if others.len() <= known.hosts().count() / 2 && !*is_told {
                 *is_told = true;
                 tracing::error!(
-                    "{group} was on {own} and too few others to go on without it: see `kontiki recover --help`"
+                    "{group} has no quorum without the lost replica on {own}: see `kontiki recover \
+                     --help`"
                 );
             }
             if known.nodes.contains(&own) {

@@ -92,8 +92,8 @@ pub(crate) async fn ask_others(
         return Err(damage);
     };
     tracing::error!(
-        "this node can't read its data ({}): it asks the others for it, and has no vote until it has \
-         caught up",
+        "this node can't read its data ({}): it resyncs from its peers, and is a learner until it \
+         has caught up",
         describe(&damage)
     );
     let (tls, node) = (config.tls.as_ref(), config.node_id);
@@ -124,7 +124,7 @@ pub(crate) fn put_aside(
     group: GroupId,
 ) -> Result<(), StartError> {
     let failed = |source| StartError::Io {
-        action: "put aside damaged files in",
+        action: "move aside damaged files in",
         path: data.path().to_path_buf(),
         source,
     };
@@ -147,13 +147,13 @@ pub(crate) fn put_aside(
     let kept = open_engine(config, &data.join("engine"), group);
     let base = kept.map(|engine| base_of(&*engine));
     if let Err(error) = &base {
-        tracing::warn!("everything comes from the others: {}", describe(error));
+        tracing::warn!("the storage engine is unreadable; resyncing from a peer snapshot: {}", describe(error));
         move_to(&data.join("engine"), &aside.join("engine")).map_err(failed)?;
     }
     move_to(&data.join("wal"), &aside.join("wal")).map_err(failed)?;
     match base {
         Ok(base) if base.index > LogIndex::ZERO => {
-            tracing::info!("entries after {} come from the others", base.index);
+            tracing::info!("resyncing the entries after {} from peers", base.index);
             begin_log(config, data, identity, group, &base)
         }
         _ => Ok(()),
@@ -186,7 +186,7 @@ fn move_to(from: &Path, to: &Path) -> io::Result<()> {
 /// Deletes the damaged files once the node has caught up.
 pub(crate) fn forget(data: &DataDir) {
     match fs::remove_dir_all(data.join(ASIDE)) {
-        Ok(()) => tracing::info!("everything is repaired"),
+        Ok(()) => tracing::info!("resync complete; removed the damaged files"),
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => tracing::warn!("could not remove damaged files: {error}"),
     }

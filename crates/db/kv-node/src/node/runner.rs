@@ -56,7 +56,7 @@ fn fail(shared: &Shared, reason: &str) {
         if shared.damaged.load(Ordering::Acquire) && repair::is_possible(shared) {
             tracing::warn!("{node} restarts to resync its unreadable data from its peers");
             let error = repair::restart();
-            tracing::error!("it could not: {error}");
+            tracing::error!("the restart failed: {error}");
         }
         std::process::abort();
     }
@@ -149,7 +149,7 @@ impl Runner {
             let runner = Arc::clone(&self);
             let ended = spawn_blocking(move || runner.end_in_order(running));
             if timeout(limit, ended).await.is_err() {
-                tracing::warn!("the shutdown took too long: what is not written down is replayed");
+                tracing::warn!("the shutdown timed out; changes since the last checkpoint will be replayed from the log");
             }
         }
         self.home.node.stopped.send_replace(true);
@@ -227,7 +227,7 @@ async fn transfer_leadership(handle: ReplicaHandle, limit: Duration) {
     };
     let to = (!down.is_empty()).then_some(best.id);
     match timeout(limit, handle.transfer(to)).await {
-        Ok(Ok(leader)) => tracing::info!("handed leadership to {leader}"),
+        Ok(Ok(leader)) => tracing::info!("transferred leadership to {leader}"),
         Ok(Err(error)) => tracing::warn!("could not transfer the leadership of {group}: {error}"),
         Err(_) => tracing::warn!("could not transfer the leadership of {group} in time"),
     }

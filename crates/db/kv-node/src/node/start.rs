@@ -600,10 +600,10 @@ async fn promote_when_ready(
         }
         let tls = handle.node().config.tls.as_ref();
         match transport::promote(tls, &leader, found.cluster, own).await {
-            Ok(Joined::Done { .. }) => tracing::info!("{own} has a vote"),
-            Ok(Joined::Refused { reason }) => tracing::debug!("no vote yet: {reason}"),
+            Ok(Joined::Done { .. }) => tracing::info!("{own} was promoted to voter"),
+            Ok(Joined::Refused { reason }) => tracing::debug!("not promoted yet: {reason}"),
             Ok(Joined::NotLeader { .. }) => {}
-            Err(error) => tracing::debug!("could not ask {leader} for a vote: {error}"),
+            Err(error) => tracing::debug!("could not request promotion from {leader}: {error}"),
         }
     }
     let Some(runner) = runner.upgrade() else {

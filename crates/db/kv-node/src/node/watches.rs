@@ -45,7 +45,7 @@ pub enum WatchError {
     #[error("this node has {WATCHES_MAX} watches already")]
     TooMany,
     /// The group has left this node.
-    #[error("other nodes have the keys now")]
+    #[error("the keys have moved to other nodes")]
     Left,
 }
 

@@ -335,7 +335,8 @@ impl Worker {
         if is_news && self.contact.is_cut_off() && self.groups.are_several() {
             let own = self.shared.identity.node;
             tracing::warn!(
-                "{own} hears no leader of {HOME_GROUP}: it leaves other groups to nodes that do"
+                "{own} has lost contact with the leader of {HOME_GROUP}: it yields the leadership \
+                 of other groups to connected nodes"
             );
         }
         is_news

@@ -55,7 +55,7 @@ pub(crate) async fn declare_home(handle: ReplicaHandle, zone: Zone) {
         };
         if let Some(reason) = refused.filter(|_| !told) {
             tracing::warn!(
-                "the cluster does not take {own} to be in zone {zone}: {reason}; trying again"
+                "cannot register {own} in zone {zone}: {reason}; trying again"
             );
             told = true;
         }

@@ -69,7 +69,7 @@ pub(super) async fn take_part(home: &ReplicaHandle) -> ReplicaHandle {
     loop {
         match begin(home).await {
             Ok(controller) => return controller,
-            Err(why) => tracing::warn!("{CONTROLLER} can't begin here yet: {why}"),
+            Err(why) => tracing::warn!("{CONTROLLER} can't start on this node yet: {why}"),
         }
         sleep(PERIOD).await;
     }
@@ -83,7 +83,7 @@ async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
         founded.map_err(|error| describe(&error))?;
     }
     let charter = charter().and_then(|record| Charter::parse(&record.value));
-    let charter = charter.ok_or("its charter is not understood: use a newer release")?;
+    let charter = charter.ok_or("cannot decode its list of founding members: use a newer release")?;
     let own = home.node().identity;
     let voters = charter.first_members(own.node, own.store);
     let hosted = home.host(CONTROLLER, voters).await;

@@ -14,7 +14,7 @@ pub enum ShardError {
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// The node is not a member of the cluster, so it cannot host a group.
-    #[error("node {} is no member of the cluster", .0.get())]
+    #[error("node {} is not a member of the cluster", .0.get())]
     Stranger(NodeId),
     /// The latest configuration can't be read.
     #[error(transparent)]
@@ -26,11 +26,11 @@ pub enum ShardError {
     #[error(transparent)]
     Members(#[from] AdminError),
     /// Concurrent changes won every attempt.
-    #[error("others change the groups again and again: try again later")]
+    #[error("too many concurrent configuration changes: try again later")]
     Contended,
     /// The configuration is no longer retained. Only the last thousand are, and fewer of large
     /// ones.
-    #[error("configuration {0} is not known (any more)")]
+    #[error("configuration {0} does not exist, or is no longer retained")]
     Forgotten(u64),
     /// The state machine refused.
     #[error("this cluster's groups can't be changed: {0}")]

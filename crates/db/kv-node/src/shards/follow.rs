@@ -36,7 +36,7 @@ pub enum FollowError {
     #[error(transparent)]
     Watch(#[from] WatchError),
     /// The requested revision does not exist yet.
-    #[error("revision {} is yet to come: the latest is {}", from.get(), latest.get())]
+    #[error("revision {} is in the future: the latest is {}", from.get(), latest.get())]
     Future {
         /// The requested revision.
         from: LogIndex,
@@ -53,7 +53,7 @@ pub enum FollowError {
     #[error("there is no group {} any more: list the keys, and watch from there", .0.get())]
     Ended(GroupId),
     /// A group is unreachable.
-    #[error("group {} can't be followed: {reason}", group.get())]
+    #[error("group {} can't be watched: {reason}", group.get())]
     Away {
         /// The group.
         group: GroupId,

@@ -44,7 +44,7 @@ pub(super) async fn spread_by_load(handle: ReplicaHandle) {
             Ok::<_, ShardError>(())
         };
         if let Err(error) = done.await {
-            tracing::debug!("slots stay where they are: {error}");
+            tracing::debug!("skipping load balancing: {error}");
         }
     }
 }
@@ -94,7 +94,7 @@ impl Watch {
         let Some(next) = resized.or_else(|| {
             let next = present.relieve(&loads)?;
             let count = next.unsettled().len();
-            tracing::info!("{count} slots move: some groups have much more to do than others");
+            tracing::info!("migrating {count} slots: the load of the groups is unbalanced");
             Some(next)
         }) else {
             return Ok(());
@@ -124,8 +124,8 @@ fn announce(present: &Configuration, next: &Configuration) {
     let takes_part = |it: &Configuration, id| it.groups.get(id).is_some_and(|it| it.takes_part);
     for (id, group) in &next.groups {
         match (takes_part(present, id), group.takes_part) {
-            (false, true) => tracing::info!("{id} joins by itself, on {:?}", group.nodes),
-            (true, false) => tracing::info!("{id} leaves by itself: the others have room"),
+            (false, true) => tracing::info!("autoscaling adds {id} on {:?}", group.nodes),
+            (true, false) => tracing::info!("autoscaling removes {id}: the other groups have spare capacity"),
             _ => {}
         }
     }

@@ -113,14 +113,14 @@ impl Leader for MigrationSource<'_> {
                 let waited = migration.pause().map_or_else(String::new, |pause| {
                     format!("; they were unavailable for {} ms", pause.as_millis())
                 });
-                tracing::info!("slots {slots} went from {from} to {to}{waited}");
+                tracing::info!("slots {slots} migrated from {from} to {to}{waited}");
             }
             // It is retried at once, so the operator need not act.
             Outcome::Stayed(Some(error)) => {
                 tracing::info!("slots {slots} stay in {from} for now: {}", describe(error));
             }
             Outcome::Stayed(None) => tracing::info!("slots {slots} stay in {from} for now"),
-            Outcome::Open => tracing::info!("{to} can't say yet whether it has the slots {slots}"),
+            Outcome::Open => tracing::info!("the outcome of migrating slots {slots} to {to} is not known yet"),
         }
         Ok(outcome)
     }

@@ -70,7 +70,7 @@ pub(super) fn read(system: &SystemRecords) -> Option<Known> {
     match Configuration::decode(&record.value) {
         Ok(configuration) => Some(Known::new(record.version, configuration)),
         Err(error) => {
-            tracing::error!("who has which slots is not understood ({error}): use a newer release");
+            tracing::error!("cannot decode the shard configuration ({error}): use a newer release");
             None
         }
     }

@@ -138,8 +138,8 @@ impl Supply {
         match timeout(duration, self.chunks.recv()).await {
             Ok(Some(Ok(chunk))) => Ok(chunk),
             Ok(Some(Err(text))) => Err(SupplyError::Failed(text)),
-            Ok(None) => Err(SupplyError::Failed("the node went away".into())),
-            Err(_) => Err(SupplyError::Failed("it took too long".into())),
+            Ok(None) => Err(SupplyError::Failed("the node disconnected".into())),
+            Err(_) => Err(SupplyError::Failed("timed out".into())),
         }
     }
 
@@ -179,7 +179,7 @@ pub enum SupplyError {
     #[error(transparent)]
     Execute(#[from] ExecuteError),
     /// No replica of a group provided a snapshot.
-    #[error("no snapshot of group {} could be had: {reason}", group.get())]
+    #[error("could not get a snapshot of group {}: {reason}", group.get())]
     Missing {
         /// The group.
         group: GroupId,

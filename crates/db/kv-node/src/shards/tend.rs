@@ -71,7 +71,7 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                 match handle.host(*id, group.first_members(own).to_vec()).await {
                     Ok(()) => tended.extend(tasks_of(&handle, *id).map(|tasks| (*id, tasks))),
                     Err(error) => {
-                        tracing::error!("{own} can't take part in {id}: {}", describe(&error));
+                        tracing::error!("{own} can't host a replica of {id}: {}", describe(&error));
                     }
                 }
             }

@@ -31,13 +31,13 @@ const MAGIC: &[u8; 5] = b"KINS\x01";
 /// Why a snapshot could not be installed. Nothing was changed.
 #[derive(Debug, Error)]
 pub(super) enum InstallError {
-    #[error("not all of it is here")]
+    #[error("it is incomplete")]
     Incomplete,
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("it is damaged: {0}")]
     Damaged(EngineError),
-    #[error("it stands at {found}, not at {expected}")]
+    #[error("it is at {found}, not at {expected}")]
     WrongIndex { found: LogIndex, expected: LogIndex },
 }
 
@@ -81,7 +81,7 @@ impl Receiver {
             .as_mut()
             .filter(|receiving| receiving.id == id);
         let Some(receiving) = receiving.filter(|receiving| receiving.bytes == offset) else {
-            return Err(io::Error::other("a piece does not follow the last one"));
+            return Err(io::Error::other("a chunk is out of order"));
         };
         receiving.file.write_all_at(data, offset)?;
         receiving.bytes += data.len() as u64;

@@ -19,7 +19,7 @@ pub enum SurvivorError {
         dir: PathBuf,
     },
     /// The target directory is not empty.
-    #[error("{} is there and not empty", dir.display())]
+    #[error("{} exists and is not empty", dir.display())]
     Taken {
         /// The directory.
         dir: PathBuf,

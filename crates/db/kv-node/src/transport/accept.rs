@@ -71,11 +71,11 @@ pub(crate) async fn serve(
                 }
                 Ok(Ok((stream, Some(_)))) => match entrance.admit(stream, peer) {
                     Ok(stream) => grpc.send(stream).await,
-                    Err(error) => tracing::debug!("{peer} was not let in: {error}"),
+                    Err(error) => tracing::debug!("rejected the connection from {peer}: {error}"),
                 },
                 // The client has disconnected or is silent.
                 Ok(Ok((_, None))) | Err(_) => {}
-                Ok(Err(error)) => tracing::debug!("{peer} was not let in: {error}"),
+                Ok(Err(error)) => tracing::debug!("rejected the connection from {peer}: {error}"),
             }
         });
     }

@@ -349,7 +349,7 @@ impl Transport {
     fn save_stores(&self) {
         let saved = self.inner.stores.lock().save();
         if let Err(error) = saved {
-            tracing::warn!("could not write down who has which data directory: {error}");
+            tracing::warn!("could not persist the peers' data directory ids: {error}");
         }
     }
 
@@ -534,13 +534,13 @@ impl Transport {
         match met {
             Ok(()) => None,
             Err(StoreError::Replaced) => Some(format!(
-                "{from} {LOST_DATA}: it had another directory when it was met by {}; run \
+                "{from} {LOST_DATA}: it had another directory when it first connected to {}; run \
                  `kontiki member replace {}`",
                 self.inner.identity.node,
                 from.get()
             )),
             Err(StoreError::Unsaved(error)) => Some(format!(
-                "{} can't write down which data directory {from} has: {error}",
+                "{} can't persist the data directory id of {from}: {error}",
                 self.inner.identity.node
             )),
         }

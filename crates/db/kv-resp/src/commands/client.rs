@@ -406,7 +406,7 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "NO-EVICT (ON|OFF)",
         "    Accepted without effect: clients are never evicted.",
         "NO-TOUCH (ON|OFF)",
-        "    Accepted without effect: reads leave no trace.",
+        "    Accepted without effect: access times are not tracked.",
         "REPLY ON",
         "    Accepted without effect.",
         "SETINFO <option> <value>",

@@ -204,9 +204,9 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "KEYSLOT <key>",
         "    Return the hash slot for <key>.",
         "MIGRATESLOTS SLOTSRANGE <first> <last> [<first> <last> ..] NODE <node-id> [..]",
-        "    Give slots to the group that a node leads.",
+        "    Migrate slots to the group that a node leads.",
         "MIGRATION IMPORT <first> <last> [..] | STATUS [ID <id>|ALL] | CANCEL <ID <id>|ALL>",
-        "    The same to a group that this node leads.",
+        "    Migrate slots to a group that this node leads.",
         "MYID",
         "    Return the node id.",
         "NODES",
@@ -216,7 +216,7 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "SHARDS",
         "    Return the groups.",
         "SLOTS",
-        "    Return the ranges of slots, and who leads their groups.",
+        "    Return the ranges of slots, and the leaders of their groups.",
     ];
     write_help(out, "CLUSTER", &lines);
     Ok(Flow::Continue)

@@ -227,7 +227,7 @@ pub(super) fn done(response: pb::TxnResponse) -> Result<Done, StoreError> {
             }
             Some(Answered::Failure(failure)) => Answer::Refused(failure.message.into()),
             other @ (None | Some(Answered::CompareAndSet(_) | Answered::Txn(_))) => {
-                let reason = format!("an answer of another kind: {other:?}").into();
+                let reason = format!("unexpected reply: {other:?}").into();
                 return Err(StoreError::Failed { reason });
             }
         })

@@ -265,7 +265,7 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
     short_deadline.set_timeout(Duration::from_secs(5));
     let status = raw.acquire(short_deadline).await.unwrap_err();
     assert!(
-        status.message().contains("longer than this call may take"),
+        status.message().contains("exceeds the call's deadline"),
         "{status:?}"
     );
     let renew = pb::RenewRequest {

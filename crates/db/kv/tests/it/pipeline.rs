@@ -145,7 +145,7 @@ async fn transactions_run_in_turn_with_other_operations() {
     ]);
     assert_eq!(pipe.answer().await, ["put", "false: 2", "true: 2", "24"]);
     pipe.send([put_if("a", 3, put_if("a", 3, put("a", "5"))), get("a")]);
-    let refusal = "success operation 1: a transaction can't stand inside another one";
+    let refusal = "success operation 1: transactions cannot be nested";
     assert_eq!(pipe.answer().await, [refusal, "24"]);
     frontends.close().await;
 }

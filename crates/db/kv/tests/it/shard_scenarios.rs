@@ -359,7 +359,7 @@ async fn a_group_changes_its_nodes_while_it_serves() {
         .await;
     assert_eq!(
         refused.unwrap_err().to_string(),
-        "node 4 is no member of the cluster"
+        "node 4 is not a member of the cluster"
     );
 }
 

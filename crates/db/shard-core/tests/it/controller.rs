@@ -65,7 +65,7 @@ fn groups_come_and_go() {
     );
     // It may come back, as who it was.
     let other = configuration.join(group(1), nodes(&[4])).unwrap_err();
-    let text = "group 1 has the nodes 1, 2, 3: it can come back only with them";
+    let text = "group 1 has the nodes 1, 2, 3: it can rejoin only on them";
     assert_eq!(other.to_string(), text);
     let back = configuration.join(group(3), nodes(&[3])).unwrap();
     check(&back);
@@ -174,7 +174,7 @@ fn a_group_goes_to_other_nodes_and_serves_meanwhile() {
     for (id, ids, text) in [
         (2, &[3][..], "group 2 is on the nodes 3 already"),
         (2, &[], "a group needs at least one node"),
-        (3, &[1], "group 3 takes no part: see `kontiki shard query`"),
+        (3, &[1], "group 3 does not exist, or has left: see `kontiki shard query`"),
         (
             1,
             &[1],

@@ -180,7 +180,7 @@ fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
         ),
         (
             five.drain(NodeId::new(7), &homes, None),
-            "node 7 is no member of the cluster",
+            "node 7 is not a member of the cluster",
         ),
         (
             cluster(3, &[nodes(1..=3)]).drain(NodeId::new(3), &homes, None),

@@ -298,8 +298,8 @@ fn bounds_are_sensible_and_a_plain_balance_ends_it() {
             8,
             Some(99),
             Some(1 << 30),
-            "a group full at 99 requests a second or 1073741824 bytes: \
-             choose 100 and 16777216 at least",
+            "a limit of 99 requests a second or 1073741824 bytes per group is too low: choose at \
+             least 100 and 16777216",
         ),
     ] {
         let refused = Sizing::new(least, most, requests, bytes).unwrap_err();

@@ -40,7 +40,7 @@ pub(super) async fn copy_all(copies: Vec<Copy>) -> object_store::Result<Option<K
         let Some(ended) = running.join_next().await else {
             return Ok(None);
         };
-        let missing = ended.unwrap_or_else(|_| Err(failure("a copy was cut short by a panic")))?;
+        let missing = ended.unwrap_or_else(|_| Err(failure("a copy task panicked")))?;
         if missing.is_some() {
             return Ok(missing);
         }

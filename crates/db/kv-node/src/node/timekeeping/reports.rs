@@ -44,12 +44,12 @@ pub(crate) async fn tell_time(handle: ReplicaHandle) {
             }
             if is_astray && astray.insert(node) {
                 tracing::warn!(
-                    "the time of day of {node}{whose} is {}: set its clock, or check its chrony or \
-                     ntpd; the cluster goes by the majority's",
+                    "the wall clock of {node}{whose} is {}: set its clock, or check its chrony or \
+                     ntpd; the cluster uses the majority's time",
                     describe_error(ahead_ms)
                 );
             } else if !is_astray && astray.remove(&node) {
-                tracing::info!("the time of day of {node}{whose} is right again");
+                tracing::info!("the wall clock of {node}{whose} is correct again");
             }
         }
         sleep(REPORT_PERIOD).await;

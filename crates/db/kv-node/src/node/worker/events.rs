@@ -75,10 +75,10 @@ impl Worker {
             Event::SnapshotStarted { .. }
             | Event::SnapshotSent { .. }
             | Event::SnapshotInstalled { .. } => self.snapshot_event(&event),
-            Event::DiskStalled { .. } => tracing::warn!("the disk is stalled; others should lead"),
+            Event::DiskStalled { .. } => tracing::warn!("the disk is stalled; another node should lead"),
             Event::Misbehaved { peer, what } => {
                 tracing::error!(
-                    "{peer} sent what no correct node sends ({what:?}); it was ignored"
+                    "{peer} violated the Raft protocol ({what:?}); the message was ignored"
                 );
             }
         }

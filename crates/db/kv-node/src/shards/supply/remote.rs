@@ -66,7 +66,7 @@ async fn pass_on(
             Err(FrameError::Refused(text.into()))
         }
         Ok(_) => Err(FrameError::Malformed {
-            what: "an item on the way to a snapshot",
+            what: "an item in a snapshot stream",
         }),
         Err(FrameError::Closed) => Ok(false),
         Err(error) => Err(error),
@@ -130,7 +130,7 @@ pub(crate) async fn answer_fetch(
                 ((Kind::Chunk, _), Some(turn)) => {
                     let _is_there = turn.send(());
                 }
-                _ => return Err(FrameError::Malformed { what: "an item behind a question" }),
+                _ => return Err(FrameError::Malformed { what: "an item after a snapshot request" }),
             },
         }
     }
