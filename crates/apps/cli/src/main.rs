@@ -21,11 +21,11 @@ enum Service {
     Lsp(lsp_cli::LspArgs),
     /// Run or use the eventually consistent, multi-region store.
     Geo(geo_cli::GeoArgs),
-    /// Find the clusters of points: k-means, with mappers and reducers as processes.
+    /// Cluster points with k-means, using mapper and reducer processes.
     Kmeans(kmeans_cli::KmeansArgs),
-    /// Find proofs of work: a pool's server, its workers and clients, and Bitcoin headers.
+    /// Mine proofs of work: run a pool server, worker or client, or solve Bitcoin headers.
     Miner(miner_cli::MinerArgs),
-    /// Run a marketplace, and sell and buy there.
+    /// Run a marketplace, or use one as a seller or buyer.
     Market(market_cli::MarketArgs),
     /// Run or play a multiplayer text game.
     Mud(mud_cli::MudArgs),

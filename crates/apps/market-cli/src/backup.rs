@@ -116,7 +116,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<ExitCode> {
         is_vacant(dir).with_context(|| format!("cannot read {}", dir.display()))?,
         Hint::new(
             format!("{} is not empty", dir.display()),
-            "name a new directory with --data-dir, or move this one away"
+            "pass a new directory as --data-dir, or move this one"
         )
     );
     let checked = place.clone();

@@ -30,7 +30,7 @@ use pace::{Pace, Report};
 pub(super) struct BenchArgs {
     #[command(subcommand)]
     load: Load,
-    /// Print JSON, for programs
+    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
 }
@@ -51,7 +51,7 @@ enum Load {
     Fill {
         #[command(flatten)]
         place: PlaceArgs,
-        /// How many
+        /// Number of items
         count: u64,
     },
     /// Search the generated items over HTTP.
@@ -66,7 +66,7 @@ enum Load {
     Streams {
         #[command(flatten)]
         place: PlaceArgs,
-        /// How many
+        /// Number of streams
         #[arg(default_value_t = 10_000)]
         count: u64,
     },

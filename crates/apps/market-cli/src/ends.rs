@@ -25,7 +25,7 @@ use super::talk::{Talk, hear};
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(400);
 
-/// Who one is, and where the market is.
+/// The client's callback address and the market's address.
 #[derive(Args, Debug)]
 pub(super) struct EndArgs {
     #[command(flatten)]
@@ -43,8 +43,8 @@ impl EndArgs {
     fn known_as(&self, listen: &str) -> Result<String> {
         let address = self.address.as_deref().unwrap_or(listen);
         market_core::Party::at(address).with_context(|| {
-            let hint = "--address names where the market reaches you, --listen where you listen";
-            Hint::new(format!("{address} can't be your address"), hint)
+            let hint = "--address is where the market reaches you; --listen is the bind address";
+            Hint::new(format!("invalid callback address {address}"), hint)
         })?;
         Ok(address.to_owned())
     }
@@ -141,7 +141,7 @@ enum SellerCommand {
 
 #[derive(Clone, Debug, Subcommand)]
 enum BuyerCommand {
-    /// Find items by a part of their name; all without one.
+    /// Search items by a part of their name; without one, list all.
     Search {
         /// A part of its name
         #[arg(default_value = "")]
@@ -150,11 +150,11 @@ enum BuyerCommand {
         #[arg(long, value_enum, ignore_case = true, default_value = "any")]
         category: Category,
     },
-    /// Buy.
+    /// Buy an item.
     Buy {
         /// The item's id
         item: u64,
-        /// How many
+        /// The quantity
         #[arg(long, default_value_t = 1, allow_negative_numbers = true)]
         quantity: i64,
     },
@@ -338,7 +338,7 @@ impl Seller {
                 let reply = self.market.display_seller_items(asked).await?.into_inner();
                 listed(reply.status, &reply.reason, &reply.items, View::Seller)
             }
-            SellerCommand::Listen => bail!("this program listens already"),
+            SellerCommand::Listen => bail!("this program is already listening"),
         })
     }
 }
@@ -423,7 +423,7 @@ impl Buyer {
                 let reply = self.market.rate_item(asked).await?.into_inner();
                 (reply.status, reply.reason)
             }
-            BuyerCommand::Listen => bail!("this program listens already"),
+            BuyerCommand::Listen => bail!("this program is already listening"),
         };
         Ok(outcome(status, &reason))
     }
@@ -520,10 +520,10 @@ fn kept_uuid(address: &str) -> Result<String> {
     let bytes: [u8; 16] = random()?;
     let uuid = uuid(bytes);
     write_secret(&path, &uuid).with_context(|| {
-        let message = format!("cannot keep the seller's uuid in {}", path.display());
+        let message = format!("cannot save the seller's uuid in {}", path.display());
         Hint::new(
             message,
-            "run it in a directory that you may write, or give --uuid",
+            "run it in a writable directory, or pass --uuid",
         )
     })?;
     Ok(uuid)

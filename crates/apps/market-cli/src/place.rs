@@ -68,8 +68,8 @@ impl PlaceArgs {
         let cause = error.root_cause().to_string();
         let market = &self.market;
         let message = format!("cannot reach a market at {market}: {cause}");
-        let hint = "is `kontiki market serve` running there? --market names another address, and --tls-dir \
-                    certificates if it uses TLS";
+        let hint = "is `kontiki market serve` running there? Pass --market for another address, \
+                    and --tls-dir if it uses TLS";
         anyhow::Error::new(Hint::new(message, hint))
     }
 }

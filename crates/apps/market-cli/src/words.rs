@@ -19,7 +19,7 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
         }
     }
     if quote.is_some() {
-        return Err("a quote is missing");
+        return Err("missing closing quote");
     }
     words.extend(word);
     Ok(words)

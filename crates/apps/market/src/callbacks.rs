@@ -234,7 +234,7 @@ impl CallbackSender {
             let before = Instant::now();
             match self.deliver_all(party, channel, (calls, turn)).await {
                 Ok(()) => return,
-                Err(error) => debug!(%party, %error, "not delivered, trying again"),
+                Err(error) => debug!(%party, %error, "callback failed; retrying"),
             }
             if before.elapsed() > PAUSE_MAX {
                 // It heard something, and is there again soon.
@@ -382,9 +382,9 @@ async fn call(channel: Channel, item: pb::Item) -> Result<(), Undelivered> {
 enum Undelivered {
     #[error(transparent)]
     Records(#[from] Refusal),
-    #[error("the address can't be called")]
+    #[error("cannot call back this address")]
     Nowhere,
-    #[error("no answer in time")]
+    #[error("the callback timed out")]
     Silent,
     #[error("not connected")]
     Connect(#[from] tonic::transport::Error),

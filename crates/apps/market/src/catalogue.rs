@@ -228,7 +228,7 @@ impl Catalogue {
         loop {
             if let Err(refusal) = self.follow().await {
                 // The next search retries.
-                debug!(%refusal, "the catalogue can't be read");
+                debug!(%refusal, "cannot read the catalogue");
             }
             let edits = self.known.read().edits;
             let has_changed = core::mem::replace(&mut known, edits) != edits;

@@ -109,7 +109,7 @@ impl Classic {
         let mut reason = String::new();
         if items.len() < count {
             let shown = items.len();
-            reason = format!("these are {shown} of {count} items: ask for less");
+            reason = format!("showing {shown} of {count} items: narrow the request");
         }
         (items, reason)
     }

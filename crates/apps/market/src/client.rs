@@ -53,7 +53,7 @@ impl<F: Fn(&pb::Item) + Send + Sync + 'static> Service for Heard<F> {
         request: Request<pb::NotifyClientRequest>,
     ) -> Result<Response<pb::NotifyClientReply>, Status> {
         let item = request.into_inner().item;
-        let item = item.ok_or_else(|| Status::invalid_argument("there is no item in it"))?;
+        let item = item.ok_or_else(|| Status::invalid_argument("the notification has no item"))?;
         (self.0)(&item);
         Ok(Response::new(pb::NotifyClientReply {
             status: pb::Status::Success.into(),

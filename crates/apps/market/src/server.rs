@@ -118,7 +118,7 @@ pub enum ServeError {
     #[error("the web shop failed")]
     ServeWeb(#[source] std::io::Error),
     /// The accounts cannot be opened.
-    #[error("the market's accounts can't be used")]
+    #[error("cannot open the market's accounts")]
     People(#[from] PeopleError),
     /// The store can't be opened, or failed.
     #[error("the market's store failed")]
@@ -131,11 +131,11 @@ pub enum ServeError {
     Integration(#[from] IntegrationError),
     /// The store has records of a later version.
     #[error(
-        "the store has a market of version {0}, which this program doesn't know: use a newer one"
+        "the stored market has unsupported format version {0}: use a newer version of kontiki"
     )]
     Version(Box<str>),
     /// The gRPC reflection descriptors are invalid: a build error.
-    #[error("the reflection service could not be made")]
+    #[error("cannot build the gRPC reflection service")]
     Reflection(#[from] tonic_reflection::server::Error),
     /// Serving failed.
     #[error("the gRPC services failed")]

@@ -132,7 +132,7 @@ impl Shop {
     pub(crate) async fn watch_holds(&self) {
         loop {
             if let Err(refusal) = self.resolve_holds().await {
-                debug!(%refusal, "cannot check for ended holds; retrying");
+                debug!(%refusal, "cannot check for expired holds; retrying");
             }
             sleep(HOLD_POLL).await;
         }
@@ -179,7 +179,7 @@ impl Shop {
                 Ok(false) => return,
                 Err(refusal) => {
                     // It is found again by looking.
-                    warn!(%refusal, item = fan.item, "cannot notify wishers");
+                    warn!(%refusal, item = fan.item, "cannot send wish list notifications");
                     return;
                 }
             }

@@ -59,7 +59,7 @@ pub(super) async fn run(args: ClassicArgs) -> Result<ExitCode> {
 /// The error message of a status. A port without the game's service sends an empty one.
 fn said(status: &tonic::Status) -> &str {
     match status.message() {
-        "" => "no game is played there",
+        "" => "this port does not serve the game",
         message => message,
     }
 }

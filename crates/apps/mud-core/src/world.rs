@@ -453,7 +453,8 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        let steps = "quest `light`: a step has one of `visit`, `say`, `flag`, or `bring` with `to`";
+        let steps =
+            "quest `light`: a step needs one of `visit`, `say`, `flag`, or `bring` with `to`";
         let minutes = "contest `Race`: `minutes` must be at least 1, and less than `every_minutes`";
         for (from, to, error) in [
             (
@@ -517,17 +518,17 @@ mod tests {
             (
                 "room = [",
                 "room = [{ id = \"hall\", name = \"\", text = \"\" }, ",
-                "room `hall` is there twice",
+                "room `hall` is defined twice",
             ),
             (
                 "id = \"light",
                 "id = \"the light",
-                "quest `the light`: an id has letters, digits and dashes",
+                "quest `the light`: an id must consist of letters, digits and dashes",
             ),
             (
                 "id = \"light",
                 "id = \"",
-                "quest ``: an id has letters, digits and dashes",
+                "quest ``: an id must consist of letters, digits and dashes",
             ),
         ] {
             refuses(from, to, error);

@@ -42,7 +42,7 @@ pub struct KmeansArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
-    /// Find the clusters of points in files.
+    /// Cluster the points in files.
     ///
     /// Starts mappers and reducers as processes on this machine or on a scheduler, unless addresses
     /// of running ones are given. Mappers read their ranges of the input themselves. The result is
@@ -130,10 +130,10 @@ struct RunArgs {
     launch: LaunchArgs,
 }
 
-/// For tests of what happens when workers fail.
+/// Fault injection for tests.
 #[derive(Args, Clone, Debug)]
 struct Hooks {
-    /// Instructions to use; all give the same result.
+    /// The instruction set to use; all give the same result.
     #[arg(long, hide = true, default_value = "auto")]
     isa: String,
     /// Mappers and reducers report that they failed with this probability.
@@ -144,7 +144,7 @@ struct Hooks {
         env = "KONTIKI_KMEANS_FAIL_PROBABILITY"
     )]
     fail_probability: f64,
-    /// Mappers and reducers hold every answer back so long.
+    /// Mappers and reducers delay every reply by this many milliseconds.
     #[arg(
         long,
         hide = true,
@@ -152,7 +152,7 @@ struct Hooks {
         env = "KONTIKI_KMEANS_DELAY_MS"
     )]
     delay_ms: u64,
-    /// A mapper ends itself when its sums are fetched for the Nth time.
+    /// A mapper exits when its sums are fetched for the Nth time.
     #[arg(long, hide = true, value_name = "N")]
     die_at_fetch: Option<u32>,
 }
@@ -189,7 +189,7 @@ struct WorkerArgs {
     /// Threads per input partition.
     #[arg(long, default_value_t = 1, value_name = "N")]
     threads: usize,
-    /// Stop when the standard input ends.
+    /// Stop when standard input closes.
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
     /// Register with the master at this address, and exit when it is gone.
@@ -241,7 +241,7 @@ fn isa_of(hooks: &Hooks) -> Result<kmeans::Isa> {
 /// Adds advice to an error about the input, or prints what was detected.
 fn inspected(dataset: Result<Dataset, InputError>) -> Result<Dataset> {
     let dataset = dataset.context(Hint::new(
-        "the input can't be used",
+        "cannot use the input",
         "points are lines of numbers such as `0.4, 7.2`, all of one length, JSON Lines, a .npy matrix, or Parquet; \
          --columns and --drop choose among columns",
     ))?;
@@ -277,7 +277,7 @@ fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
     }
     let calls_others = by_hand + args.reducer_at.len() > 0;
     let setup = Setup {
-        program: std::env::current_exe().context("cannot find this program to start workers")?,
+        program: std::env::current_exe().context("cannot find this binary to start workers")?,
         mapper_addresses: args.mapper_at.clone(),
         reducer_addresses: args.reducer_at.clone(),
         tls: calls_others
@@ -463,7 +463,8 @@ fn report(outcome: &Outcome, options: &Options, output: &Path, files: &[PathBuf]
         .filter(|it| !it.reseeded.is_empty())
     {
         text.push_str(&format!(
-            "iteration {}: empty clusters {:?} got the points farthest from their centroids\n",
+            "iteration {}: empty clusters {:?} were reseeded with the points farthest from their \
+             centroids\n",
             iteration.iteration, iteration.reseeded
         ));
     }
@@ -473,7 +474,7 @@ fn report(outcome: &Outcome, options: &Options, output: &Path, files: &[PathBuf]
         .filter(|last| !last.empty.is_empty())
     {
         text.push_str(&format!(
-            "clusters {:?} are empty: there are fewer different points than clusters\n",
+            "clusters {:?} are empty: there are fewer distinct points than clusters\n",
             last.empty
         ));
     }
@@ -529,8 +530,8 @@ impl Progress {
 
 fn predict(args: &PredictArgs) -> Result<ExitCode> {
     let model = Model::read(&args.centroids).context(Hint::new(
-        "the centroids can't be used",
-        "give the centroids.csv that `kontiki kmeans run` wrote with --centroids",
+        "cannot use the centroids",
+        "pass the centroids.csv that `kontiki kmeans run` wrote with --centroids",
     ))?;
     let (reading, preprocessing) = (args.reading.reading()?, args.reading.preprocessing());
     let dataset = inspected(Dataset::inspect_for(

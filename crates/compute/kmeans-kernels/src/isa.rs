@@ -72,7 +72,7 @@ impl FromStr for Isa {
             "portable" => Self::Portable,
             "avx2" => Self::Avx2,
             "avx512" => Self::Avx512,
-            _ => return Err("is none of auto, portable, avx2, avx512"),
+            _ => return Err("is not one of auto, portable, avx2, avx512"),
         };
         if isa.is_here() {
             Ok(isa)

@@ -63,7 +63,7 @@ pub enum JobError {
         dimension: usize,
     },
     /// A task exceeded its limit of attempts.
-    #[error("{task} failed {attempts} times; the last answer: {last}")]
+    #[error("{task} failed {attempts} times; last error: {last}")]
     Attempts {
         /// The task.
         task: String,

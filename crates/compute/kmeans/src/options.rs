@@ -31,7 +31,7 @@ impl FromStr for Init {
             "random" => Ok(Self::Random),
             "first" => Ok(Self::First),
             path if path.contains(['.', '/']) => Ok(Self::File(PathBuf::from(path))),
-            _ => Err("is none of k-means||, k-means++, random, first, nor a file".to_owned()),
+            _ => Err("is neither k-means||, k-means++, random, first, nor a file".to_owned()),
         }
     }
 }
@@ -109,7 +109,7 @@ impl Options {
         within("max-iterations", self.max_iterations as usize, 1_000_000)?;
         if !(self.tolerance >= 0.0 && self.tolerance.is_finite()) {
             return Err(format!(
-                "tolerance is {}; it can't be negative",
+                "tolerance is {}; it must not be negative",
                 self.tolerance
             ));
         }

@@ -27,7 +27,7 @@ pub enum Failure {
         message: String,
     },
     /// A reduce read different data than the maps wrote.
-    #[error("it read other records from map {map} than the map wrote")]
+    #[error("the records it read from map {map} differ from those the map wrote")]
     Conservation {
         /// The map.
         map: u32,
@@ -123,7 +123,7 @@ pub enum JobError {
         seconds: u64,
     },
     /// The job took longer than allowed.
-    #[error("the job did not end within {seconds} s")]
+    #[error("the job did not finish within {seconds} s")]
     Deadline {
         /// The time limit.
         seconds: u64,
@@ -151,7 +151,7 @@ fn how_often(task: TaskId, times: u32, last: &Failure) -> String {
         1 => "once".to_owned(),
         _ => format!("{times} times"),
     };
-    format!("task {task} failed {times}; the last time: ")
+    format!("task {task} failed {times}; last error: ")
 }
 
 fn last_record(message: &str, record: u64, task: TaskId) -> String {

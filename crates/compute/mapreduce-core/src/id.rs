@@ -108,7 +108,7 @@ impl fmt::Display for AttemptId {
 
 /// A text that is not the name of an attempt.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("not the name of an attempt: {0:?} (they look like e1a7)")]
+#[error("invalid attempt ID {0:?} (expected one like e1a7)")]
 pub struct ParseIdError(String);
 
 impl FromStr for AttemptId {

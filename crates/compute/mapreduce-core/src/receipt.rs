@@ -82,7 +82,7 @@ pub fn check(receipt: &Receipt) -> Result<Verdict, String> {
         return Err(format!("unknown version {}", receipt.version));
     }
     if receipt.maps.len() != plan.maps as usize || receipt.reduces.len() != plan.reduces as usize {
-        return Err("the number of tasks is not the plan's".to_owned());
+        return Err("the number of tasks does not match the plan".to_owned());
     }
     let mut verdict = Verdict::default();
     for map in &receipt.maps {
@@ -125,7 +125,7 @@ fn check_edges(
         };
         if consumed.records != written.records || consumed.digest != written.digest {
             return Err(format!(
-                "r{reduce} read other records than m{at} wrote for it"
+                "the records r{reduce} read differ from those m{at} wrote for it"
             ));
         }
         verdict.shuffled = verdict.shuffled.plus(*written);

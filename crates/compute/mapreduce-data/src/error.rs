@@ -55,7 +55,7 @@ pub enum InputError {
         reason: String,
     },
     /// More splits than [`crate::limits::SPLITS_MAX`].
-    #[error("the inputs make more than {limit} splits: use larger splits")]
+    #[error("the inputs produce more than {limit} splits: use larger splits")]
     TooManySplits {
         /// The limit.
         limit: usize,
@@ -155,7 +155,7 @@ pub struct Stopped;
 
 /// A run file or one of its extents is corrupt.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
-#[error("a run of the shuffle is corrupt at byte {offset}: {reason}")]
+#[error("a shuffle run is corrupt at byte {offset}: {reason}")]
 pub struct CorruptError {
     /// The offset within the extent.
     pub offset: u64,
@@ -241,7 +241,7 @@ pub enum TaskError {
     #[error(transparent)]
     Spec(#[from] SpecError),
     /// The output cannot be stored.
-    #[error("the result can't be stored")]
+    #[error("cannot store the result")]
     Storage(#[source] StorageError),
     /// [`crate::Cancel`] was called.
     #[error("cancelled")]
@@ -323,7 +323,7 @@ pub enum SpecError {
 /// Formats a failed program's standard error for the message, unless it is empty.
 fn last_words(stderr: &str) -> String {
     match stderr.trim_end() {
-        "" => " and said nothing on its standard error".to_owned(),
+        "" => " and wrote nothing to standard error".to_owned(),
         said => format!("; the end of its standard error:\n{said}"),
     }
 }

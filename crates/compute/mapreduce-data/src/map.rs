@@ -140,14 +140,14 @@ fn count_notes(split: &Split, reader: &Reader, out: &mut dyn Emit) {
 pub(crate) fn check_numbers(partitions: u32, memory_bytes: u64) -> Result<(), TaskError> {
     if partitions == 0 || partitions > limits::PARTITIONS_MAX {
         let text = format!(
-            "{partitions} partitions: 1 to {} are possible",
+            "{partitions} partitions: must be 1 to {}",
             limits::PARTITIONS_MAX
         );
         return Err(SpecError::Task(text).into());
     }
     if memory_bytes < limits::MEMORY_BYTES_MIN {
         let text = format!(
-            "{memory_bytes} bytes of memory for a task: it needs {} at least",
+            "{memory_bytes} bytes of memory for a task: it needs at least {}",
             limits::MEMORY_BYTES_MIN
         );
         return Err(SpecError::Task(text).into());

@@ -262,7 +262,7 @@ impl<T> Functions<T> {
 }
 
 fn decoded<D: Datum>(bytes: &[u8]) -> Result<D, UserError> {
-    D::decode(bytes).ok_or_else(|| UserError::new("bytes that are no value of the job's type"))
+    D::decode(bytes).ok_or_else(|| UserError::new("cannot decode the bytes as the job's type"))
 }
 
 impl<T: TypedJob> Mapper for Functions<T> {

@@ -120,7 +120,7 @@ impl Client {
         let failed = |status: tonic::Status| refused("cannot get the job's status", &status);
         let mut replies = client.watch(request).await.map_err(failed)?.into_inner();
         let reply = replies.message().await.map_err(failed)?;
-        let reply = reply.ok_or_else(|| Error::new("the coordinator gave no answer"))?;
+        let reply = reply.ok_or_else(|| Error::new("the coordinator sent no reply"))?;
         decode(&reply.status)
     }
 
@@ -244,7 +244,7 @@ impl Client {
             .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
         if self.addresses.len() > 1 {
             let asked = client.list(ListRequest {}).await;
-            let asked = asked.context(format!("{address} does not serve"));
+            let asked = asked.context(format!("{address} is not serving requests"));
             asked.map_err(Unreachable::Now)?;
         }
         Ok(client)

@@ -129,7 +129,7 @@ async fn serve(
 ) -> Result<(), Error> {
     let store = Store::open(&config.store)
         .await
-        .context("the coordinator's store can't be opened")?;
+        .context("cannot open the coordinator's store")?;
     let result = match config.store {
         // It is one process's alone: no other coordinator could lead.
         Location::Directory(_) => {
@@ -160,7 +160,7 @@ async fn share(
         let owner = random();
         let mut leader = Leader::new(store.clone(), owner, local);
         leader.acquire().await?;
-        tracing::info!("this coordinator leads");
+        tracing::info!("this coordinator is now the leader");
         let end = tokio::select! {
             end = lead(store, registry, scratch, owner, leading) => end,
             why = leader.keep() => {

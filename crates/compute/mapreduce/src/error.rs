@@ -55,7 +55,7 @@ impl Error {
 impl From<StorageError> for Error {
     fn from(error: StorageError) -> Self {
         let advice = error.advice();
-        let found = Self::new("the output can't be used").because(error);
+        let found = Self::new("cannot use the output").because(error);
         match advice {
             Some(advice) => found.hint(advice),
             None => found,

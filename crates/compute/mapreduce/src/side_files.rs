@@ -84,7 +84,7 @@ pub(crate) fn fetch(storage: &dyn Storage, names: &str, dir: &Path) -> Result<()
         let source = storage.open(&staged(number))?.filter(|_| is_name(name));
         let mut source = source.ok_or_else(|| StorageError::Failed {
             location: storage.location().to_owned(),
-            reason: format!("the side file {name} is not there: can this worker reach the output?"),
+            reason: format!("the side file {name} is missing: can this worker reach the output?"),
         })?;
         let path = dir.join(name);
         let copied = fs::create_dir_all(&dir).and_then(|()| {

@@ -121,7 +121,7 @@ fn compare_file(
     let is_expected = |contents: &Contents| mark == Some(contents.digest.mark());
     let digest = read_columns_like(split, columns, &is_expected)?.digest;
     if mark.is_some_and(|mark| mark != digest.mark()) {
-        let how = format!("{} has other records", split.location);
+        let how = format!("{} has different records", split.location);
         return Ok((Found::Changed(how), None));
     }
     Ok((Found::Same, Some(digest)))
@@ -145,7 +145,7 @@ fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, In
             })?);
             if now != *read {
                 return Ok(Found::Changed(format!(
-                    "{} has other records: {} (digest {}) from {} on, and had {} (digest {})",
+                    "{} has different records: {} (digest {}) from {} on, and had {} (digest {})",
                     split.location, now.records, now.digest, split.start, read.records, read.digest
                 )));
             }
@@ -169,7 +169,7 @@ fn read_json<T: serde::de::DeserializeOwned>(
 ) -> Result<T, Error> {
     publish::read_json(storage, name)?.ok_or_else(|| {
         Error::new(format!("there is no {}/{name}", storage.location()))
-            .hint("name the output of a job that succeeded")
+            .hint("pass the output of a job that succeeded")
     })
 }
 
@@ -184,7 +184,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
     let manifest: Manifest = read_json(storage, publish::MANIFEST)?;
     let receipt: Receipt = read_json(storage, publish::RECEIPT)?;
     let verdict = check_receipt(&receipt)
-        .map_err(|why| Error::new("the receipt does not add up").because(Error::new(why)))?;
+        .map_err(|why| Error::new("the receipt is inconsistent").because(Error::new(why)))?;
     if storage.open(publish::SUCCESS)?.is_none() {
         return Err(Error::new(format!("{output} has no _SUCCESS"))
             .hint("the job is still being published, or files were removed"));
@@ -194,7 +194,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
     let mut others = entries.iter().filter(|name| !known.contains(name.as_str()));
     if let Some(other) = others.find(|name| publish::is_output(name)) {
         return Err(Error::new(format!(
-            "{output}/{other} is not of this job: the manifest doesn't name it"
+            "{output}/{other} does not belong to this job: the manifest does not list it"
         )));
     }
     if manifest.files.len() != receipt.reduces.len() {
@@ -206,7 +206,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
         let named = &reduce.done.output;
         if file.attempt_file != reduce.done.file || file.digest != named.digest.to_string() {
             return Err(Error::new(format!(
-                "the manifest and the receipt differ about {}",
+                "the manifest and the receipt disagree about {}",
                 file.name
             )));
         }
@@ -222,7 +222,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
     let named = inputs.maps.iter().map(|map| map.read);
     if !named.eq(receipt.maps.iter().map(|map| map.done.input)) {
         return Err(Error::new(format!(
-            "{} and the receipt differ about what was read: one of them was altered",
+            "{} and the receipt disagree about the input: one of them was altered",
             publish::INPUTS
         )));
     }

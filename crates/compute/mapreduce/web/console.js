@@ -64,7 +64,7 @@ async function showJob(job) {
 poll(async (state) => {
   document.title = "Kontiki MapReduce";
   show("identity", `MapReduce coordinator, version ${state.version}`);
-  showProblems(state.problems, "Healthy: this coordinator leads.");
+  showProblems(state.problems, "Healthy: this coordinator is the leader.");
   showFigures({
     ...Object.fromEntries(state.counts.map(([name, jobs]) => [`Jobs ${name}`, count(jobs)])),
     Workers: count(state.workers.length),

@@ -203,6 +203,6 @@ pub enum AskError {
     #[error("the actor has ended")]
     Ended,
     /// The actor dropped the request, or ended while handling it.
-    #[error("the actor gave no answer")]
+    #[error("the actor did not reply")]
     Dropped,
 }

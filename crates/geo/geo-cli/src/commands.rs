@@ -359,7 +359,7 @@ pub(super) async fn account(args: AccountArgs) -> Result<ExitCode> {
     let pb::AccountResponse { total, here } = at.answer(outcome)?.into_inner();
     writeln!(io::stdout(), "{total}")?;
     if here < total {
-        eprintln!("{here} of it can be spent here at once");
+        eprintln!("{here} of it can be spent in this region immediately");
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -149,7 +149,7 @@ impl At {
                     "this is the port for other regions: its actors are on the ports after it"
                 }
                 Code::Unauthenticated => {
-                    "name a user with --user; the password is in KONTIKI_PASSWORD, or prompted for"
+                    "pass --user; the password is in KONTIKI_PASSWORD, or prompted for"
                 }
                 Code::Aborted => "check the outcome before retrying, or retry with the same --idempotency-key",
                 _ => return anyhow::anyhow!("{}", status.message().to_owned()),

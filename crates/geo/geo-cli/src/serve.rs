@@ -112,8 +112,9 @@ fn options(args: ServeArgs) -> Result<Options> {
     ensure!(
         !is_anywhere || args.advertise.is_some(),
         Hint::new(
-            format!("other regions can't connect to {}", args.host),
-            "say with --advertise where they reach this one, such as eu.example.org:6000"
+            format!("other regions cannot connect to {}", args.host),
+            "pass --advertise with the address at which they reach this one, such as \
+             eu.example.org:6000"
         )
     );
     let mut options = Options::new(&args.region, args.port, args.actors);

@@ -270,7 +270,7 @@ impl Client {
 ///
 /// If the key contains control characters.
 pub fn idempotent<T>(message: T, key: &str) -> Result<Request<T>, Status> {
-    let invalid = |_| Status::invalid_argument("an idempotency key has no control characters");
+    let invalid = |_| Status::invalid_argument("invalid character in the idempotency key");
     let mut request = Request::new(message);
     (request.metadata_mut()).insert(IDEMPOTENCY_KEY, key.parse().map_err(invalid)?);
     Ok(request)

@@ -100,7 +100,7 @@ fn idempotency_key<T>(request: &Request<T>) -> Result<Option<Bytes>, Status> {
     let key = key.as_encoded_bytes();
     if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
         return Err(Status::invalid_argument(format!(
-            "an idempotency key has 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes, not {}",
+            "an idempotency key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes, not {}",
             key.len()
         )));
     }
@@ -168,7 +168,7 @@ fn owned(bytes: &Bytes) -> Bytes {
 /// Checks the length of a key or name.
 fn short(key: Bytes) -> Result<Bytes, Status> {
     if key.len() > KEY_BYTES_MAX {
-        let text = format!("a key has up to {KEY_BYTES_MAX} bytes, not {}", key.len());
+        let text = format!("a key must have at most {KEY_BYTES_MAX} bytes, not {}", key.len());
         return Err(Status::invalid_argument(text));
     }
     Ok(key)
@@ -177,7 +177,7 @@ fn short(key: Bytes) -> Result<Bytes, Status> {
 fn value(value: &Bytes) -> Result<Bytes, Status> {
     if value.len() > VALUE_BYTES_MAX {
         let text = format!(
-            "a value has up to {VALUE_BYTES_MAX} bytes, not {}",
+            "a value must have at most {VALUE_BYTES_MAX} bytes, not {}",
             value.len()
         );
         return Err(Status::invalid_argument(text));

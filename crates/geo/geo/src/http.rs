@@ -98,7 +98,7 @@ struct Metrics<'a>(Health, &'a Monitor);
 type PeerMetric = (&'static str, &'static str, fn(&PeerStatus) -> f64);
 
 const PEER_METRICS: [PeerMetric; 5] = [
-    ("peer_up", "1 if the region is heard", |peer| {
+    ("peer_up", "1 if the region is reachable", |peer| {
         u8::from(peer.is_heard).into()
     }),
     (
@@ -134,14 +134,14 @@ impl Metrics<'_> {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
             ("keys", "Keys that hold a value", status.keys),
-            ("tombstones", "Deletions that are not collected yet", status.deleted),
-            ("conflicts", "Conflicts that are remembered", status.conflicts),
+            ("tombstones", "Tombstones awaiting collection", status.deleted),
+            ("conflicts", "Recorded write conflicts", status.conflicts),
             ("loading", "1 while the region loads the store", is_loading.into()),
             ("can_spend", "1 if the region may spend", status.is_confirmed.into()),
             ("warnings", "Warnings about replication", health.warnings.len() as u64),
             ("sent_bytes_total", "Bytes sent to other regions", status.told_bytes.1),
             ("sent_packets_total", "Packets sent to other regions", status.packets),
-            ("malformed_packets_total", "Packets that were set aside", health.set_aside),
+            ("malformed_packets_total", "Malformed packets quarantined", health.set_aside),
             ("disk_failures_total", "Failed writes to the log", monitor.disk.count()),
             ("users", "Users, including `default`", users as u64),
             ("resp_connections", "Open Redis connections", load(&redis.clients)),

@@ -52,10 +52,10 @@ const IDENTITY: Identity = Identity {
 #[derive(Debug, Error)]
 pub enum JournalError {
     /// The log cannot be opened.
-    #[error("the log can't be opened")]
+    #[error("cannot open the log")]
     Log(#[from] wal::OpenError),
     /// The log's records cannot be read.
-    #[error("the log can't be read")]
+    #[error("cannot read the log")]
     Read(#[from] wal::ReadError),
     /// A system call failed.
     #[error("could not {action} {}", path.display())]
@@ -70,8 +70,8 @@ pub enum JournalError {
     },
     /// The file is corrupt.
     #[error(
-        "{} is damaged at byte {offset}: nothing was changed; start the region with an empty directory, and it \
-         gets everything from the others",
+        "{} is damaged at byte {offset}: nothing was changed; start the region with an empty \
+         directory, and it resyncs from the other regions",
         path.display()
     )]
     Damaged {
@@ -137,7 +137,7 @@ impl Failures {
                 tracing::warn!("cannot write the log, so writes fail: {error}");
             }
         } else if last.take_if(|at| at.elapsed() >= FAILURE_LASTS).is_some() {
-            tracing::info!("the log can be written again");
+            tracing::info!("the log is writable again");
         }
     }
 }

@@ -135,10 +135,10 @@ pub enum StartError {
     #[error(transparent)]
     Place(#[from] PlaceError),
     /// The region's name is invalid.
-    #[error("a region's name has 1 to 255 bytes and no control characters, not {0:?}")]
+    #[error("a region's name must have 1 to 255 bytes and no control characters, not {0:?}")]
     Name(String),
     /// Too few or too many actors, or no ports for them.
-    #[error("a region has 1 to 256 actors, and ports up to 65535 for them")]
+    #[error("a region must have 1 to 256 actors, whose ports must not exceed 65535")]
     Actors,
     /// The system's random number generator failed.
     #[error("cannot get random numbers from the system")]

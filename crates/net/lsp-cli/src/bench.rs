@@ -28,7 +28,7 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The highest latency that the histogram resolves, in microseconds: one minute.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
-/// Measure messages a second and round trips against `kontiki lsp echo`.
+/// Measure throughput and round-trip latency against `kontiki lsp echo`.
 ///
 /// Without an address, the echo server runs in this process, on loopback. Latency is the round
 /// trip. With --rate, it counts from each message's scheduled time, so a stall is not hidden
@@ -76,7 +76,7 @@ struct Outcome {
 pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
     ensure!(
         args.bytes >= STAMP_BYTES,
-        "--bytes {}: a message has at least {STAMP_BYTES}",
+        "--bytes {}: a message needs at least {STAMP_BYTES}",
         args.bytes
     );
     ensure!(args.in_flight > 0, "--in-flight must be at least 1");
@@ -107,7 +107,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
     let client = tokio::select! {
         client = target.connect(config) => client?,
         () = signals.asked() => {
-            eprintln!("interrupted before there was a connection: nothing was measured");
+            eprintln!("interrupted before connecting: nothing was measured");
             return Ok(ExitCode::from(1));
         }
     };
@@ -179,7 +179,7 @@ async fn measure(
                 eprintln!("{delivery}");
             }
         }
-        Err(_) => eprintln!("the other end did not acknowledge everything"),
+        Err(_) => eprintln!("the peer did not acknowledge every message"),
     }
     Ok(outcome)
 }
@@ -210,7 +210,7 @@ impl Echoes {
             let expected = self.count;
             ensure!(
                 number == expected,
-                "message {number} came where {expected} should"
+                "received message {number}, expected {expected}"
             );
             let latency = self.begun.elapsed().saturating_sub(due).as_micros();
             self.latencies
@@ -299,7 +299,7 @@ fn read_stamp(message: &[u8]) -> Result<(u64, Duration)> {
     let number = message.first_chunk().copied().map(u64::from_le_bytes);
     let due = message.get(8..).and_then(|rest| rest.first_chunk());
     let due = due.copied().map(u64::from_le_bytes);
-    let (number, due) = number.zip(due).context("the other end is no echo server")?;
+    let (number, due) = number.zip(due).context("the peer is not an echo server")?;
     Ok((number, Duration::from_nanos(due)))
 }
 
@@ -321,7 +321,8 @@ fn print(outcome: &Outcome, json: bool) -> Result<()> {
     writeln!(out, "{version}: {messages} echoes in {seconds:.2} s")?;
     writeln!(
         out,
-        "{per_second:.0} messages/s each way, {megabits_per_second:.2} Mbit/s, {resent} sent again"
+        "{per_second:.0} messages/s each way, {megabits_per_second:.2} Mbit/s, \
+         {resent} retransmitted"
     )?;
     writeln!(
         out,

@@ -11,7 +11,7 @@ use lsp_core::limits::PAYLOAD_BYTES_MAX;
 
 use super::{ListenArgs, ProtocolArgs, counted, ending, version_name};
 
-/// Send every message back to where it came from, until interrupted.
+/// Echo every message to its sender, until interrupted.
 ///
 /// Ctrl-C delivers the echoes in flight, then exits.
 #[derive(Args, Clone, Debug)]
@@ -69,7 +69,7 @@ pub(super) async fn echo(server: &Server, quiet: bool, echoed: &mut Echoed) -> R
                     // One that is gone has its end reported by a read.
                     Err(WriteError::Lost | WriteError::Unknown { .. }) => {}
                     Err(error @ WriteError::TooLong { .. }) => {
-                        eprintln!("{id}: cannot send it back: {error}");
+                        eprintln!("{id}: cannot send the echo: {error}");
                         // It may be gone by now.
                         let _closed = server.close_conn(id);
                     }
@@ -82,7 +82,7 @@ pub(super) async fn echo(server: &Server, quiet: bool, echoed: &mut Echoed) -> R
                     let how = match end {
                         ConnError::ClosedByPeer => "closed",
                         ConnError::Lost => "gone",
-                        ConnError::Closed => "closed by this end",
+                        ConnError::Closed => "closed locally",
                     };
                     eprintln!("{id}: {how}");
                 }

@@ -41,12 +41,12 @@ impl Delivery {
 impl fmt::Display for Delivery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (why, messages) = match self {
-            Self::Whole => return f.write_str("everything that was sent has arrived"),
-            Self::Lost { messages } => ("the other end is gone", messages),
-            Self::Unawaited { messages } => ("not waited for", messages),
+            Self::Whole => return f.write_str("all messages were delivered"),
+            Self::Lost { messages } => ("the connection was lost", messages),
+            Self::Unawaited { messages } => ("interrupted", messages),
         };
         match messages {
-            0 => write!(f, "{why}: what was sent last may not have arrived"),
+            0 => write!(f, "{why}: the last data sent may not have arrived"),
             1 => write!(f, "{why}: the last message may not have arrived"),
             _ => write!(
                 f,
@@ -92,7 +92,7 @@ async fn drain(
             () = &mut asked => return Ok(Delivery::Unawaited { messages }),
             () = tokio::time::sleep(SILENT), if !said && messages > 0 => {
                 let messages = counted(messages as u64);
-                eprintln!("waiting for the other end to take {messages}; Ctrl-C ends at once");
+                eprintln!("waiting for the peer to acknowledge {messages}; Ctrl-C exits now");
                 said = true;
             }
         }

@@ -77,7 +77,7 @@ async fn dispatch(args: LspArgs) -> Result<ExitCode> {
     }
 }
 
-/// Which versions are spoken.
+/// The protocol versions to use.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum Spoken {
     /// Version 2 if the peer supports it, otherwise version 1
@@ -89,7 +89,7 @@ enum Spoken {
     V2,
 }
 
-/// How an end behaves.
+/// An endpoint's protocol options.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Protocol")]
 struct ProtocolArgs {
@@ -163,7 +163,7 @@ impl ListenArgs {
     }
 }
 
-/// Whom a client talks to.
+/// The server that a client connects to.
 #[derive(Args, Clone, Debug)]
 struct ServerArgs {
     /// The server's address, such as 127.0.0.1:7700
@@ -195,7 +195,7 @@ impl ServerArgs {
 fn public_key(text: &str) -> Result<PublicKey, String> {
     let mut bytes = [0; KEY_BYTES];
     hex::decode_to_slice(text, &mut bytes)
-        .map_err(|_| format!("a key is {} hexadecimal digits", 2 * KEY_BYTES))?;
+        .map_err(|_| format!("a key must be {} hexadecimal digits", 2 * KEY_BYTES))?;
     Ok(PublicKey::new(bytes))
 }
 

@@ -24,8 +24,7 @@ const LEFT_MESSAGES_MAX: usize = 4_096;
 
 /// Receive a file from `kontiki lsp send`, or print every message as a line.
 ///
-/// Ctrl-C ends both; with --into and without a whole file, the exit code is 1 and nothing is
-/// left behind.
+/// Ctrl-C stops either mode. With --into, an incomplete file is discarded and the exit code is 1.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ReceiveArgs {
     #[command(flatten)]
@@ -100,11 +99,11 @@ impl Printed {
             }
         };
         if !self.clients.contains_key(&id) && serde_json::from_slice::<Header>(&message).is_ok() {
-            eprintln!("{id}: refused a file; `--into FILE` takes one");
+            eprintln!("{id}: refused a file; pass `--into FILE` to accept one");
             return refuse(
                 server,
                 id,
-                "it prints messages, and takes a file with --into",
+                "it only prints messages; it needs --into to accept a file",
             )
             .await;
         }
@@ -209,10 +208,10 @@ async fn receive_file(
 
 fn header(first: &Bytes) -> Result<Header> {
     let header: Header = serde_json::from_slice(first)
-        .context("the other end is no `kontiki lsp send` with a file")?;
+        .context("the peer is not `kontiki lsp send` with a file")?;
     ensure!(
         header.kontiki_file == 1,
-        "the file comes in form {}, and this end knows form 1",
+        "unsupported file transfer version {}: expected 1",
         header.kontiki_file
     );
     Ok(header)
@@ -245,7 +244,7 @@ impl Arriving {
         let bytes = self.bytes + piece.len() as u64;
         ensure!(
             bytes <= self.expected,
-            "more than the {} announced bytes came",
+            "received more than the {} announced bytes",
             self.expected
         );
         self.file
@@ -265,7 +264,7 @@ impl Arriving {
         let directory = directory.unwrap_or_else(|| Path::new("."));
         File::open(directory)
             .and_then(|directory| directory.sync_all())
-            .with_context(|| format!("cannot make the name durable in {}", directory.display()))?;
+            .with_context(|| format!("cannot sync the directory {}", directory.display()))?;
         self.bar.finish_and_clear();
         print_rate("received", self.bytes, took);
         Ok(())

@@ -25,8 +25,8 @@ const REDRAWS_PER_SECOND: u8 = 10;
 
 /// Send a file to `kontiki lsp recv --into`, or each line of standard input as a message.
 ///
-/// With a file, returns when the other end has stored it. Ctrl-C delivers the lines that
-/// were read so far, and ends; it ends a file unfinished, with exit code 1.
+/// With a file, exits once the receiver has stored it. Ctrl-C delivers the lines read so far and
+/// exits; it aborts a file transfer with exit code 1.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SendArgs {
     #[command(flatten)]
@@ -63,7 +63,7 @@ pub(crate) async fn run(args: SendArgs) -> Result<ExitCode> {
     let client = tokio::select! {
         client = args.server.connect(config) => client?,
         () = signals.asked() => {
-            eprintln!("interrupted before there was a connection: nothing was sent");
+            eprintln!("interrupted before connecting: nothing was sent");
             return Ok(ExitCode::from(1));
         }
     };
@@ -88,8 +88,7 @@ async fn file(client: &Client, path: &Path, signals: &mut Signals) -> Result<Exi
     let Some(stored) = stored else {
         let bytes = bar.length().unwrap_or(0);
         eprintln!(
-            "interrupted after {sent} of {bytes} bytes: the other end did not say that it has the \
-             file"
+            "interrupted after {sent} of {bytes} bytes: the receiver did not confirm the file"
         );
         return Ok(ExitCode::from(1));
     };
@@ -138,10 +137,10 @@ async fn send_file(
     let receipt = match (client.read().await, refused) {
         (Ok(receipt), _) => receipt,
         (Err(_), Some(error)) => return Err(error.into()),
-        (Err(error), None) => return Err(error).context("no receipt came"),
+        (Err(error), None) => return Err(error).context("the receiver sent no receipt"),
     };
-    match serde_json::from_slice(&receipt).context("the other end is no `kontiki lsp recv`")? {
-        Receipt::Failed { why } => bail!("the other end did not store it: {why}"),
+    match serde_json::from_slice(&receipt).context("the peer is not `kontiki lsp recv`")? {
+        Receipt::Failed { why } => bail!("the receiver did not store the file: {why}"),
         Receipt::Stored { bytes: stored } => {
             ensure!(stored == bytes, "{stored} of {bytes} bytes were stored");
         }

@@ -34,11 +34,11 @@ const PARTS: u64 = 1_000_000;
 
 /// Relay between clients and a server, and print each packet.
 ///
-/// Point the client at the address that this listens on instead of the server's. Each line
-/// has the seconds since the first packet, which client (c1 is the first that came), `>`
-/// towards the server or `<` back, what the packet says, and what is notable: that it was
-/// seen before, or how long after a message its acknowledgement came by. Of version 2 the
-/// contents are encrypted, and the kind, the connection and the length remain.
+/// Point the client at the relay's listen address instead of the server's. Each line shows the
+/// seconds since the first packet, the client (c1 connected first), the direction (`>` to the
+/// server, `<` back) and the decoded packet. Retransmissions are marked, and an acknowledgement
+/// shows the time since its message. Version 2 is encrypted, so only the packet type, the
+/// connection and the length are shown.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TraceArgs {
     /// The server's address
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: TraceArgs) -> Result<ExitCode> {
         .map_err(|error| listen::Error::of_bind(&listen.to_string(), error))?;
     anyhow::ensure!(
         (0.0..=100.0).contains(&args.lose),
-        "--lose is between 0 and 100"
+        "--lose must be between 0 and 100"
     );
     eprintln!("relaying {} to {}", socket.local_addr()?, args.server);
     let mut relay = Relay {

@@ -56,7 +56,7 @@ pub enum ConnectError {
         remote: SocketAddr,
     },
     /// The connection limit is reached.
-    #[error("{connections} connections are open, the most that the configuration admits")]
+    #[error("{connections} connections are open, the configured maximum")]
     TooMany {
         /// The number of connections.
         connections: usize,

@@ -84,7 +84,7 @@ impl Client {
             return Ok(client);
         }
         // From another port: see `Endpoint::connect_unnumbered`.
-        debug!(%remote, "the server answers without a number: asking without one");
+        debug!(%remote, "the server's reply has no sequence number; reconnecting without one");
         let client = Self::dial(remote, &config, Connect::Unnumbered).await?;
         client.ok_or(ConnectError::NoAnswer { remote })
     }

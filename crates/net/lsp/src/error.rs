@@ -13,7 +13,7 @@ use crate::ConnId;
 #[derive(Debug, Error)]
 pub enum BindError {
     /// The configuration is invalid.
-    #[error("configuration is not valid")]
+    #[error("invalid configuration")]
     Config(#[from] ConfigError),
     /// The socket could not be created or bound.
     #[error("cannot bind a UDP socket to {local}")]
@@ -53,13 +53,13 @@ pub enum ConnectError {
 #[derive(Debug, Error)]
 pub enum RebindError {
     /// The connection is closed or lost.
-    #[error("connection is over")]
+    #[error("connection is closed or lost")]
     Over,
     /// The connection uses version 1, which identifies a client by its address.
-    #[error("a connection of version 1 cannot move")]
+    #[error("a version 1 connection cannot migrate")]
     Unable,
     /// A concurrent rebind superseded this one.
-    #[error("another call moved the connection")]
+    #[error("a concurrent rebind superseded this one")]
     Overtaken,
     /// The socket could not be created.
     #[error("cannot bind a UDP socket to {local}")]
@@ -80,13 +80,13 @@ pub enum ReadError {
     Closed,
     /// The peer closed the connection, and all its messages were read. Version 2 only: in version 1
     /// a closing peer just stops sending.
-    #[error("connection was closed by the other end")]
+    #[error("connection was closed by the peer")]
     ClosedByPeer,
     /// The peer was lost, and all its messages were read.
     #[error("connection was lost")]
     Lost,
     /// The peer is alive but acknowledges nothing: it speaks an unsupported older dialect.
-    #[error("the other end acknowledges nothing: it speaks another dialect of the protocol")]
+    #[error("the peer acknowledges nothing: it uses an unsupported dialect of the protocol")]
     Misunderstood,
     /// The socket failed.
     #[error("socket failed")]
@@ -101,7 +101,7 @@ pub enum ConnError {
     Closed,
     /// The client closed the connection, and all its messages were read. Version 2 only: in version
     /// 1 a closing peer just stops sending.
-    #[error("connection was closed by the other end")]
+    #[error("connection was closed by the peer")]
     ClosedByPeer,
     /// The client was lost, and all its messages were read.
     #[error("connection was lost")]

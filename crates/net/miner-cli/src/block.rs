@@ -18,7 +18,7 @@ use miner_kernels::{Header, Kernel, Problem, Target};
 use crate::progress::Bar;
 use crate::{Asked, LspArgs};
 
-/// Find the nonce of a Bitcoin header, or make a whole block
+/// Find the nonce of a Bitcoin header, or build a whole block
 ///
 /// With a header, prints the nonce, the hash and the solved header. With --template, builds
 /// the coinbase, solves the header, and prints the block as `submitblock` takes it:
@@ -94,8 +94,8 @@ enum Found {
 pub(super) async fn run(mut args: BlockArgs) -> Result<ExitCode> {
     if args.from > args.to {
         bail!(Hint::new(
-            format!("--from {} is beyond --to {}", args.from, args.to),
-            "nonces are looked at from the smaller to the larger"
+            format!("--from {} is greater than --to {}", args.from, args.to),
+            "nonces are searched in ascending order"
         ));
     }
     if args.server.is_none() && args.kernel.is_none() {
@@ -118,7 +118,7 @@ pub(super) async fn run(mut args: BlockArgs) -> Result<ExitCode> {
 async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
     let target = header.target().with_context(|| {
         Hint::new(
-            "the header can't be mined",
+            "cannot mine the header",
             "its bits are digits 145 to 152 of the header",
         )
     })?;
@@ -167,8 +167,8 @@ async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> R
     let json = json.with_context(|| format!("cannot read {}", path.display()))?;
     let template = Template::parse(&json, pay_to).with_context(|| {
         Hint::new(
-            format!("no block can be made of {}", path.display()),
-            "it should hold what `bitcoin-cli getblocktemplate` prints",
+            format!("cannot build a block from {}", path.display()),
+            "it should contain the output of `bitcoin-cli getblocktemplate`",
         )
     })?;
     let target = template.target();
@@ -195,7 +195,7 @@ async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> R
             }
         }
     }
-    bail!("no extra nonce was left")
+    bail!("the extra nonce space is exhausted")
 }
 
 /// Searches for a nonce, locally or in a pool.

@@ -87,11 +87,11 @@ enum MinerCommand {
     /// `Disconnected`.
     Client(ClientArgs),
     Block(block::BlockArgs),
-    /// Measure how fast this machine hashes.
+    /// Measure this machine's hash rate.
     Speed(SpeedArgs),
 }
 
-/// How connections are kept alive and given up.
+/// Heartbeats and failure detection.
 #[derive(Args, Clone, Debug)]
 struct LspArgs {
     /// Heartbeat interval in milliseconds
@@ -244,7 +244,7 @@ fn reconnect_for(seconds: f64) -> Result<Duration> {
     Duration::try_from_secs_f64(seconds).with_context(|| {
         Hint::new(
             format!("--reconnect {seconds}"),
-            "write seconds, such as 60",
+            "pass a number of seconds, such as 60",
         )
     })
 }
@@ -415,7 +415,7 @@ async fn ask(job: &Job, server: &str) -> Result<Asked> {
 
 /// Reports that the client was interrupted.
 fn interrupted() -> ExitCode {
-    eprintln!("interrupted: there is no answer");
+    eprintln!("interrupted: no result");
     ExitCode::from(1)
 }
 

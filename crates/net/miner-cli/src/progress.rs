@@ -81,7 +81,7 @@ impl Pace {
         };
         let still = now.duration_since(moved);
         if still >= STALLED {
-            return format!("nothing done for {} s: {waiting}", still.as_secs());
+            return format!("no progress for {} s: {waiting}", still.as_secs());
         }
         let seconds = now.duration_since(*start).as_secs_f64();
         #[expect(clippy::cast_precision_loss, reason = "shown with three digits")]
@@ -163,11 +163,11 @@ mod tests {
         assert_eq!(show(13, 22_000_000), "1.6 million/s, 18 s left");
         assert_eq!(
             show(16, 22_000_000),
-            "nothing done for 5 s: waiting for workers"
+            "no progress for 5 s: waiting for workers"
         );
         assert_eq!(
             show(100, 22_000_000),
-            "nothing done for 89 s: waiting for workers"
+            "no progress for 89 s: waiting for workers"
         );
         // A faster one comes.
         show(101, 32_000_000);

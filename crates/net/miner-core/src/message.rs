@@ -159,16 +159,16 @@ pub enum DecodeError {
     #[error("not a JSON object")]
     NotAnObject,
     /// Longer than any message.
-    #[error("a message of {0} bytes, beyond the limit of {WIRE_BYTES_MAX}")]
+    #[error("a message of {0} bytes exceeds the limit of {WIRE_BYTES_MAX}")]
     TooLong(usize),
     /// An unknown type.
     #[error("unknown message type {0}")]
     Type(u64),
     /// The data to hash is too long.
-    #[error("{0} bytes of data, beyond the limit of {MESSAGE_BYTES_MAX}")]
+    #[error("{0} bytes of data exceed the limit of {MESSAGE_BYTES_MAX}")]
     Data(usize),
     /// A part of the extension is missing, or too long.
-    #[error("the extension of the message makes no sense")]
+    #[error("the message's extension is malformed")]
     Extension,
 }
 

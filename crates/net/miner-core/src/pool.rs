@@ -133,25 +133,25 @@ pub enum Action {
 #[non_exhaustive]
 pub enum DropReason {
     /// The claimed nonce does not have the claimed hash.
-    #[error("the claimed hash is not that of the claimed nonce")]
+    #[error("the claimed hash does not match the claimed nonce")]
     FalseHash,
     /// The claimed nonce is not in the range.
     #[error("the claimed nonce is outside the range")]
     OutsideRange,
     /// The subranges' minima contradict the overall minimum.
-    #[error("the pieces contradict the total")]
+    #[error("the subranges' minima contradict the overall minimum")]
     Contradiction,
     /// A check found a smaller hash, or another one than claimed.
     #[error("a check of the range found another minimum")]
     FailedCheck,
     /// An unsolicited result.
-    #[error("a result without a request")]
+    #[error("an unsolicited result")]
     Unasked,
 }
 
 /// There are too many workers.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[error("too many workers, or this one joined before")]
+#[error("too many workers, or this one has already joined")]
 pub struct PoolFull;
 
 /// A pool's counters.

@@ -38,13 +38,13 @@ pub struct JobRecord {
 #[non_exhaustive]
 pub enum RecordError {
     /// Not JSON, or not with these keys.
-    #[error("not the record of a job")]
+    #[error("not a job record")]
     Json(#[source] serde_json::Error),
     /// A version that this program does not know.
-    #[error("a job's record of version {0}; this program knows {VERSION} and {VERSION_OF_HEADER}")]
+    #[error("job record has version {0}; this program supports {VERSION} and {VERSION_OF_HEADER}")]
     Version(u32),
     /// Its fields are inconsistent.
-    #[error("the record of a job contradicts itself")]
+    #[error("the job record is inconsistent")]
     Contradiction,
 }
 

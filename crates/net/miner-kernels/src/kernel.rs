@@ -39,7 +39,7 @@ pub struct Speed {
 #[non_exhaustive]
 pub enum KernelError {
     /// The name is unknown.
-    #[error("no kernel is called {0:?}: there are portable, avx2, avx512 and sha-ni")]
+    #[error("unknown kernel {0:?}: use portable, avx2, avx512 or sha-ni")]
     Unknown(String),
     /// The CPU lacks the instructions.
     #[error("this CPU cannot run the kernel {0}")]

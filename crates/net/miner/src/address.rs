@@ -25,10 +25,10 @@ pub enum AddressError {
     #[error("not a Bitcoin address")]
     Form,
     /// The checksum does not match.
-    #[error("the address has a typing error: its checksum is wrong")]
+    #[error("the address has a typo: its checksum is wrong")]
     Checksum,
     /// It encodes no known kind of script.
-    #[error("an address of no known kind")]
+    #[error("unknown address type")]
     Kind,
 }
 

@@ -61,13 +61,13 @@ pub enum AskError {
     #[error("the message is {0} bytes too long: as JSON, with its nonces, it must fit 1,000 bytes")]
     TooLong(usize),
     /// The server refused the job.
-    #[error("the server refuses the job: {0}")]
+    #[error("the server refused the job: {0}")]
     Refused(String),
     /// The message is not a header with a valid target.
     #[error("not a header with a target")]
     Header,
     /// The server's result does not match the request.
-    #[error("the server does not know headers: its answer is not the hash of one")]
+    #[error("the server does not support headers: its result is not a header hash")]
     NotAHash,
 }
 

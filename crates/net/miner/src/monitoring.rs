@@ -37,10 +37,10 @@ pub(crate) fn metrics(pool: &Pool) -> Exposition {
     #[rustfmt::skip]
     let counts = [
         ("workers", "Connected workers.", pool.workers().count() as u64),
-        ("jobs", "Jobs without an answer.", pool.unanswered() as u64),
+        ("jobs", "Unfinished jobs.", pool.unanswered() as u64),
         ("jobs_answered_total", "Jobs answered.", counters.answered),
         ("ranges_assigned_total", "Ranges assigned to workers.", counters.assigned),
-        ("ranges_hedged_total", "Late ranges assigned to one more worker.", counters.hedged),
+        ("ranges_hedged_total", "Late ranges hedged to another worker.", counters.hedged),
         ("results_accepted_total", "Results accepted.", counters.accepted),
         ("workers_caught_total", "Workers caught with a wrong result.", counters.caught),
     ];

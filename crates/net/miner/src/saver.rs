@@ -124,7 +124,7 @@ impl Saver {
             self.finish().await;
         }
         for key in self.waiting.keys() {
-            error!(key, "job not saved, given up");
+            error!(key, "cannot save the job; giving up");
         }
         if let Some(store) = self.store {
             store.close().await?;
@@ -170,7 +170,7 @@ async fn write_one(
         None => store.delete(key.as_bytes()).await.map(drop),
     };
     result.map_err(|error| {
-        error!(key, %error, "job not saved, trying again");
+        error!(key, %error, "cannot save the job; retrying");
         (key, value)
     })
 }

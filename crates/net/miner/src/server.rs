@@ -49,16 +49,16 @@ pub enum ServeError {
     #[error("cannot listen")]
     Bind(#[from] lsp::BindError),
     /// The pool's configuration is invalid.
-    #[error("configuration of the pool is not valid")]
+    #[error("invalid pool configuration")]
     Config(#[from] miner_core::ConfigError),
     /// The store can't be read, or closed.
-    #[error("the store of the jobs failed")]
+    #[error("the job store failed")]
     Store(#[from] StoreError),
     /// The last records of some jobs could not be written; the store has older ones.
-    #[error("the last progress of {0} jobs could not be saved: they will be done again in part")]
+    #[error("cannot save the latest progress of {0} jobs: some of their work will be repeated")]
     NotSaved(usize),
     /// The socket failed.
-    #[error("the socket was lost")]
+    #[error("the socket failed")]
     Socket(#[from] lsp::ServerClosed),
 }
 
@@ -229,7 +229,7 @@ impl Server {
                     Some(Role::Worker) => "a worker",
                     Some(Role::Client) => "a client",
                 };
-                let why = format!("that is not a message from {who}");
+                let why = format!("unexpected message from {who}");
                 self.turn_away(conn, why).await;
             }
         }
@@ -385,7 +385,7 @@ impl Server {
             // Its end is reported by the endpoint as well.
             Some(Err(error)) => debug!(connection = %conn, %error, "message not sent"),
             None => {
-                let why = "it does not take what it is sent".to_owned();
+                let why = "its send queue is full".to_owned();
                 self.turn_away(conn, why).await;
             }
         }

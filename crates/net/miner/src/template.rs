@@ -30,10 +30,10 @@ const COMMITMENT: [u8; 6] = [0x6a, 0x24, 0xaa, 0x21, 0xa9, 0xed];
 #[non_exhaustive]
 pub enum TemplateError {
     /// It is not a reply to `getblocktemplate`.
-    #[error("not an answer of getblocktemplate")]
+    #[error("not a getblocktemplate reply")]
     Json(#[from] serde_json::Error),
     /// The node returned an error.
-    #[error("the node answered: {0}")]
+    #[error("the node returned an error: {0}")]
     Node(Value),
     /// A field is invalid.
     #[error("{0} is not {1} in hexadecimal digits")]
@@ -45,19 +45,19 @@ pub enum TemplateError {
     #[error("coinbaseaux leaves no room in the coinbase: {0} bytes of {COINBASE_SCRIPT_BYTES_MAX}")]
     CoinbaseScript(usize),
     /// The witness commitment differs from the node's.
-    #[error("the transactions are not those of default_witness_commitment")]
+    #[error("the transactions do not match default_witness_commitment")]
     Commitment,
     /// The template requires a rule that this miner does not support.
-    #[error("the template needs a miner that knows the rule {0}, which this one does not")]
+    #[error("the template requires the rule {0}, which this miner does not support")]
     Rule(String),
     /// The template has a coinbase of its own.
-    #[error("the template brings its own coinbase, and this miner makes one")]
+    #[error("the template has its own coinbase, but this miner builds one")]
     Coinbase,
     /// A block of this network needs a signature.
-    #[error("blocks of a signet are signed, which this miner cannot do")]
+    #[error("signet blocks must be signed, which this miner does not support")]
     Signet,
     /// The output script is empty or too long.
-    #[error("an output script has 1 to {PAY_SCRIPT_BYTES_MAX} bytes, not {0}")]
+    #[error("an output script must have 1 to {PAY_SCRIPT_BYTES_MAX} bytes, not {0}")]
     PayScript(usize),
 }
 
@@ -493,7 +493,7 @@ mod tests {
             let error = Template::parse(json.as_bytes(), &[0x51]).unwrap_err();
             error.to_string()
         };
-        assert_eq!(reason("{}"), "not an answer of getblocktemplate");
+        assert_eq!(reason("{}"), "not a getblocktemplate reply");
         let refused = r#"{"result": null, "error": {"code": -10, "message": "not connected"}}"#;
         assert!(reason(refused).contains("not connected"));
         let bare = r#"{"version": 1, "previousblockhash": "", "transactions": [], "curtime": 1,

@@ -43,7 +43,7 @@ pub enum WorkerError {
     #[error("the server is gone")]
     Lost,
     /// The server refused this worker.
-    #[error("the server refuses this worker: {0}")]
+    #[error("the server refused this worker: {0}")]
     Refused(String),
 }
 

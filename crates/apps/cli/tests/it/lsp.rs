@@ -111,7 +111,7 @@ fn a_file_arrives_whole_or_not_at_all() {
     let to = directory.path().join("second");
     let mut receiver = Running::listen("recv", &["--into", to.to_str().unwrap()]);
     run(&["send", &receiver.address], "not a file\n");
-    receiver.says("refused: the other end is no `kontiki lsp send` with a file");
+    receiver.says("refused: the peer is not `kontiki lsp send` with a file");
     let left: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
     assert_eq!(left.len(), 2, "{left:?}");
     let sent = run(&["send", &receiver.address, from.to_str().unwrap()], "");

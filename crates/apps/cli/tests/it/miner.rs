@@ -353,7 +353,7 @@ fn a_block_is_made_of_a_template() {
     let output = kontiki(&words).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(errors.contains("typing error"), "{errors}");
+    assert!(errors.contains("has a typo"), "{errors}");
     for words in [&["block"][..], &["block", "--template", path]] {
         assert_eq!(kontiki(words).output().unwrap().status.code(), Some(2));
     }

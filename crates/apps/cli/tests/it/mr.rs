@@ -78,7 +78,7 @@ fn a_job_outlives_two_coordinators_and_the_one_that_was_replaced_leads_again() {
     fs::write(lab.dir.join("in/b"), "late\nbird\n").unwrap();
 
     let first = lab.coordinator(0);
-    lab.hear(0, "this coordinator leads", 1);
+    lab.hear(0, "this coordinator is now the leader", 1);
     let second = lab.coordinator(1);
     lab.hear(1, "standing by", 1);
     let _workers = [lab.worker("worker-1"), lab.worker("worker-2")];
@@ -99,11 +99,11 @@ fn a_job_outlives_two_coordinators_and_the_one_that_was_replaced_leads_again() {
     });
 
     first.signal(Signal::STOP);
-    lab.hear(1, "this coordinator leads", 1);
+    lab.hear(1, "this coordinator is now the leader", 1);
     first.signal(Signal::CONT);
     lab.hear(0, "standing by", 1);
     drop(second);
-    lab.hear(0, "this coordinator leads", 2);
+    lab.hear(0, "this coordinator is now the leader", 2);
     fs::write(&go, "").unwrap();
     wait_until("the job succeeds", || {
         let status = lab.ask(&["status", job]);

@@ -173,7 +173,7 @@ fn browsers_and_telnet_clients_can_encrypt() {
     // Who doesn't encrypt is told so, at either frontend.
     let plain = run(&["mud", "play", &game.web]);
     let said = String::from_utf8_lossy(&plain.stderr).into_owned();
-    assert!(said.contains("encrypts"), "{said}");
+    assert!(said.contains("requires TLS"), "{said}");
     let mut stream = TcpStream::connect(encrypted).unwrap();
     stream.write_all(b"look\r\n").unwrap();
     let mut answer = String::new();

@@ -38,8 +38,8 @@ impl Page {
 impl Browser {
     pub(super) async fn open(host: &str) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| {
-            let hint = "`kontiki market serve` says where the shop is; --web names it";
-            Hint::new(format!("there is no shop at {host}"), hint)
+            let hint = "`kontiki market serve` prints the shop's address; pass it as --web";
+            Hint::new(format!("cannot connect to the shop at {host}"), hint)
         })?;
         stream.set_nodelay(true)?;
         Ok(Self {
@@ -88,7 +88,7 @@ impl Browser {
             let mut line = String::new();
             ensure!(
                 self.stream.read_line(&mut line).await? > 0,
-                "the shop hung up"
+                "the shop closed the connection"
             );
             let line = line.trim_end();
             match line.split_once(": ") {
@@ -96,18 +96,18 @@ impl Browser {
                 Some(("location", text)) => text.clone_into(&mut page.to),
                 Some(("set-cookie", text)) => {
                     let cookie = text.split(';').next().and_then(|it| it.split_once('='));
-                    let (name, value) = cookie.context("a cookie has a name")?;
+                    let (name, value) = cookie.context("malformed Set-Cookie header")?;
                     self.cookies.insert(name.to_owned(), value.to_owned());
                 }
                 None if line.is_empty() => break,
                 None => {
-                    let status = line.split(' ').nth(1).context("no HTTP is spoken there")?;
+                    let status = line.split(' ').nth(1).context("malformed HTTP status line")?;
                     page.status = status.parse()?;
                 }
                 Some(_) => {}
             }
         }
-        ensure!(length <= PAGE_BYTES_MAX, "a page of {length} bytes");
+        ensure!(length <= PAGE_BYTES_MAX, "page too large: {length} bytes");
         let mut text = vec![0; length];
         self.stream.read_exact(&mut text).await?;
         page.text = String::from_utf8(text)?;

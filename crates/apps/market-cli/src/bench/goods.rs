@@ -148,7 +148,7 @@ impl Stall {
         goods.seller_address.clone_from(&self.address);
         goods.uuid.clone_from(&self.uuid);
         let reply = self.client.sell_item(goods).await?.into_inner();
-        ensure!(reply.item_id > 0, "nothing can be sold: {}", reply.reason);
+        ensure!(reply.item_id > 0, "cannot list an item: {}", reply.reason);
         Ok(reply.item_id)
     }
 }

@@ -60,7 +60,7 @@ impl Times {
     pub(super) fn report(mut self, elapsed: Duration) -> Result<Report> {
         self.took.sort_unstable();
         let count = self.took.len();
-        ensure!(count > 0, "there was no time for anything");
+        ensure!(count > 0, "no request completed during the run");
         let at = |share: usize| self.took[(count * share / 1_000).min(count - 1)];
         let millis = |share| at(share).as_secs_f64() * 1_000.0;
         Ok(Report {

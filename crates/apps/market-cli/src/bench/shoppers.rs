@@ -132,9 +132,9 @@ impl Shopper {
             Task::Checkout => {
                 let cart = self.add_to_cart().await?;
                 let key = cart.between("name=\"key\" value=\"", "\"");
-                let key = key.context("the cart can't be ordered")?;
+                let key = key.context("cannot check out the cart")?;
                 let shown = cart.between("name=\"shown\" value=\"", "\"");
-                let shown = shown.context("the cart can't be ordered")?;
+                let shown = shown.context("cannot check out the cart")?;
                 let fields = format!("key={key}&shown={shown}&address=1+Quay&pay=&coupon=");
                 let order = self.browser.post("/cart/order", &fields).await?;
                 Ok(self.check(order))

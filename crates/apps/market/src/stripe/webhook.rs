@@ -48,7 +48,7 @@ pub(crate) async fn receive(
         let (id, has_failed) = ((buyer, order.clone()), what == "async_payment_failed");
         let rule = move |draft: &mut Draft<'_>| on_session(draft, &id, &session, has_failed);
         if shop.counter.run(rule).await? == Progress::Foreign {
-            warn!(%order, kind, "ignoring a Stripe event for an order that this shop lacks");
+            warn!(%order, kind, "ignoring a Stripe event for an unknown order");
         }
     } else if kind.starts_with("refund.") {
         let remote = RemoteRefund::deserialize(object).map_err(|error| unreadable(&error))?;

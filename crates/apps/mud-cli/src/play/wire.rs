@@ -81,7 +81,10 @@ impl Target {
             let greeted = tokio_tungstenite::client_async(address, stream).await;
             let (socket, _) = greeted.map_err(|error| match error {
                 Error::Http(answer) if answer.status() == 400 && self.tls.is_none() => {
-                    io::Error::other("the server encrypts with TLS: pass --tls-dir with a directory that holds its ca.crt")
+                    io::Error::other(
+                        "the server requires TLS: pass --tls-dir with a directory that holds its \
+                         ca.crt",
+                    )
                 }
                 error => io::Error::other(error),
             })?;

@@ -21,11 +21,11 @@ impl<'a> Ids<'a> {
             let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
             if name.is_empty() || !name.chars().all(plain) {
                 return Err(format!(
-                    "{kind} `{name}`: an id has letters, digits and dashes"
+                    "{kind} `{name}`: an id must consist of letters, digits and dashes"
                 ));
             }
             if !ids.insert(name.as_str()) {
-                return Err(format!("{kind} `{name}` is there twice"));
+                return Err(format!("{kind} `{name}` is defined twice"));
             }
         }
         Ok(Self { kind, ids })
@@ -107,7 +107,7 @@ impl Validator<'_> {
             let at = format!("folk `{}`", folk.id);
             rooms.resolve(&at, folk.rooms())?;
             if folk.route.is_empty() != (folk.move_minutes == 0) {
-                return Err(format!("{at}: `route` and `move_minutes` go together"));
+                return Err(format!("{at}: `route` and `move_minutes` must be given together"));
             }
             minutes(&at, "move_minutes", folk.move_minutes)?;
         }
@@ -145,7 +145,7 @@ impl Validator<'_> {
             if goals.into_iter().flatten().count() != 1 || step.bring.is_some() != step.to.is_some()
             {
                 return Err(format!(
-                    "{at}: a step has one of `visit`, `say`, `flag`, or `bring` with `to`"
+                    "{at}: a step needs one of `visit`, `say`, `flag`, or `bring` with `to`"
                 ));
             }
         }

@@ -203,7 +203,7 @@ pub(crate) fn decimal<'a>(
             (Evidence::Is(mark), Some((known, _))) if mark == *known => {}
             (Evidence::Is(_), Some((_, other))) => {
                 return Err(format!(
-                    "`{other}` and `{}` have different decimal marks: say --decimal point or \
+                    "`{other}` and `{}` have different decimal separators: pass --decimal point or \
                      --decimal comma",
                     shown()
                 ));
@@ -217,7 +217,8 @@ pub(crate) fn decimal<'a>(
         (None, Some(_), Some(b';')) => Ok(Decimal::Comma),
         (None, Some(_), Some(b',')) => Ok(Decimal::Point),
         (None, Some(text), _) => Err(format!(
-            "`{text}` may have a fraction or a thousand: say --decimal comma or --decimal point"
+            "`{text}` may have a decimal or thousands separator: pass --decimal comma or \
+             --decimal point"
         )),
     }
 }
@@ -259,7 +260,7 @@ impl Cells {
             if let Some(open) = cells.last().filter(|cell| is_open(cell)) {
                 let shown = String::from_utf8_lossy(&open[..open.len().min(20)]);
                 return Err(format!(
-                    "field {}: the quote before `{}` doesn't end in this line",
+                    "field {}: the quote before `{}` is not closed on this line",
                     cells.len(),
                     shown.trim_start_matches('"').escape_debug()
                 ));
@@ -301,7 +302,7 @@ pub(crate) fn wrong(text: &[u8]) -> String {
     let shown = String::from_utf8_lossy(&text[..text.len().min(SHOWN)]);
     let shown = shown.escape_debug();
     if is_error(text) {
-        format!(": `{shown}` is an error of a spreadsheet, not a number")
+        format!(": `{shown}` is a spreadsheet error, not a number")
     } else {
         format!(": `{shown}` is not a number")
     }

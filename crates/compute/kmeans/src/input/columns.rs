@@ -95,7 +95,7 @@ impl Columns<'_> {
         let dropped = self.find_all(&reading.drop)?;
         chosen.retain(|at| !dropped.contains(at));
         if chosen.is_empty() {
-            return Err("has no column that is left for coordinates".to_owned());
+            return Err("has no columns left to use as coordinates".to_owned());
         }
         Ok(chosen)
     }
@@ -207,7 +207,7 @@ pub(super) fn aside(
         if is_index_unnamed || is_text || all_differ {
             aside.push(0);
             notes.push(
-                "has names or numbers of rows in its first column, which is left out".to_owned(),
+                "has row names or numbers in its first column, which is left out".to_owned(),
             );
         }
     }
@@ -216,7 +216,7 @@ pub(super) fn aside(
         if is_unnamed(at) && cells(at).all(|cell| cell.is_empty()) {
             aside.push(at);
             notes.push(format!(
-                "has nothing in {}, which is left out",
+                "has no values in {}, which is left out",
                 columns.label(at)
             ));
         }
@@ -248,7 +248,7 @@ pub(super) fn check_column(
         return Err(wrong);
     }
     Err(format!(
-        "{wrong}; no line has one in {}: leave it out with --drop {}, or choose with --columns",
+        "{wrong}; no row has one in {}: leave it out with --drop {}, or choose with --columns",
         columns.label(at),
         columns.handle(at)
     ))
@@ -288,6 +288,6 @@ mod tests {
             Err("has no column `z`: it has id, x, y, 3".to_owned())
         );
         assert!(choose("x,2", "").unwrap_err().contains("twice"));
-        assert!(choose("x", "x").unwrap_err().contains("is left"));
+        assert!(choose("x", "x").unwrap_err().contains("no columns left"));
     }
 }

@@ -364,14 +364,14 @@ impl<'a> Table<'a> {
             return Ok(());
         }
         let remedy = match names {
-            1 => "say --decimal comma",
+            1 => "pass --decimal comma",
             _ => "save it with semicolons between columns",
         };
         Err(Wrong {
             offset: Some(self.lines[first].offset),
             what: format!(
-                "has {width} fields, and the line of names {names}: if these are decimal commas, \
-                 {remedy}; else say --delimiter ,"
+                "has {width} fields, but the header has {names}: if these are decimal commas, \
+                 {remedy}; otherwise pass --delimiter ,"
             ),
         })
     }
@@ -427,7 +427,7 @@ impl<'a> Table<'a> {
             Some(line) => Err(Wrong {
                 offset: Some(line.offset),
                 what: format!(
-                    "`{}` may have decimal commas, or commas between numbers: say --decimal comma \
+                    "`{}` may have decimal commas, or commas between numbers: pass --decimal comma \
                      or --decimal point",
                     String::from_utf8_lossy(&line.text).escape_debug()
                 ),
@@ -479,13 +479,13 @@ fn warn(
     if first == 0 && reading.header == Header::Auto && points.len() > 1 && may_be_names {
         let line = String::from_utf8_lossy(&table.lines[0].text);
         notes.push(format!(
-            "starts with the point `{}`; if that names the columns, say --header yes",
+            "starts with the point `{}`; if that is a header, pass --header yes",
             line.trim().escape_debug()
         ));
     } else if first == 1 && table.rows[0].iter().any(|cell| is_number(cell)) {
         let line = String::from_utf8_lossy(&table.lines[0].text);
         notes.push(format!(
-            "has the names `{}` for its columns; if that is a point, say --header no",
+            "has the header `{}`; if that is a point, pass --header no",
             line.trim().escape_debug()
         ));
     }
@@ -494,7 +494,7 @@ fn warn(
     let counts = counted.len() >= COUNTED_MIN && matches!(counted[0], 0 | 1) && follow(&counted);
     if counts && take.len() > 1 && take.contains(&0) && reading.columns.is_empty() {
         notes.push(format!(
-            "counts its lines in {}; if that is no coordinate, leave it out with --drop {}",
+            "has row numbers in {}; if they are not a coordinate, leave it out with --drop {}",
             columns.label(0),
             columns.handle(0)
         ));
@@ -574,7 +574,7 @@ mod tests {
         wrong("1,234\t5\n2,345\t6", "--decimal");
         wrong("a,b,name\n1,2,x\n3,4,y", "--drop name");
         wrong("x,y\nz,w\n1,2", "`z` is not a number");
-        wrong("size\n1,5\n2,5", "say --decimal comma");
+        wrong("size\n1,5\n2,5", "pass --decimal comma");
         wrong("a,b\n1,5,2,5\n3,5,4,5", "with semicolons");
         let comma = Reading {
             decimal: Some(Decimal::Comma),

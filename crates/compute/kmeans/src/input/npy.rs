@@ -191,7 +191,7 @@ pub(crate) fn inspect(
     let length = row_bytes.and_then(|bytes| bytes.checked_mul(header.rows));
     let length = length.filter(|length| data.checked_add(*length) == Some(found.len));
     let length = length
-        .ok_or_else(|| wrong("is not as long as its header says: is it complete?".to_owned()))?;
+        .ok_or_else(|| wrong("has the wrong length for its header: is it truncated?".to_owned()))?;
     let width = usize::try_from(header.columns).map_err(|_| wrong("is too wide".to_owned()))?;
     let columns = Columns {
         names: &[],
@@ -241,7 +241,7 @@ fn header(bytes: &[u8]) -> Result<(Header, u64), String> {
         return Err("has a header that is too long".to_owned());
     }
     let text = rest.get(..length).ok_or_else(ends)?;
-    let text = std::str::from_utf8(text).map_err(|_| "has a header that is no text")?;
+    let text = std::str::from_utf8(text).map_err(|_| "has a header that is not text")?;
     Ok((parse(text)?, (before + length) as u64))
 }
 
@@ -450,7 +450,7 @@ fn parse(text: &str) -> Result<Header, String> {
         .and_then(quoted)
         .ok_or("has no type in its header")?;
     let kind = Kind::from_name(&descr)
-        .ok_or_else(|| format!("holds `{descr}`: save numbers, as .astype('f8') makes them"))?;
+        .ok_or_else(|| format!("has dtype `{descr}`: convert it with .astype('f8')"))?;
     let order = after("'fortran_order'").ok_or("has no order in its header")?;
     let is_by_columns = !order.starts_with("False");
     let shape = after("'shape'").and_then(|rest| rest.strip_prefix('(')?.split_once(')'));

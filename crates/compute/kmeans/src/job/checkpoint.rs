@@ -162,7 +162,7 @@ impl<C: Cluster> Job<'_, C> {
             },
             Some(_) => {
                 tracing::warn!(
-                    "ignoring a checkpoint that is damaged or of another input or other options"
+                    "ignoring a checkpoint that is damaged or is for a different input or options"
                 );
                 Progress::default()
             }

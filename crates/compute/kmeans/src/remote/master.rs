@@ -377,7 +377,7 @@ impl Cluster for Remote<'_> {
         Err(JobError::Attempts {
             task: format!("step {}", self.step),
             attempts: ATTEMPTS_MAX,
-            last: "mappers were lost again and again before their sums were fetched".to_owned(),
+            last: "mappers were lost repeatedly before their sums were fetched".to_owned(),
         })
     }
 
@@ -452,7 +452,7 @@ fn place(
     let keys = (partition..total.counts.len()).step_by(partitions);
     if counts.len() != keys.len() || sums.len() != keys.len() * dimension {
         return Err(JobError::Refused(
-            "a reducer sent sums of another shape".to_owned(),
+            "a reducer sent sums of the wrong shape".to_owned(),
         ));
     }
     for ((key, count), row) in keys.zip(counts).zip(sums.chunks_exact(dimension)) {

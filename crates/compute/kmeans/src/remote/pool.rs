@@ -334,7 +334,7 @@ impl Pool {
         {
             // It may have ended already; it must not live on half dead.
             if let Err(error) = child.kill().await {
-                tracing::debug!(%error, "the worker was gone");
+                tracing::debug!(%error, "the worker had already exited");
             }
         }
     }

@@ -138,7 +138,7 @@ pub(super) fn describe(part: Option<proto::Part>) -> Result<Described, Status> {
         .map(|segment| segment::from_proto(segment, transform.width()))
         .collect();
     let segments =
-        segments.ok_or_else(|| Status::invalid_argument("a segment is of an unknown format"))?;
+        segments.ok_or_else(|| Status::invalid_argument("a segment has an unknown format"))?;
     Ok(Described {
         key: (part.run, part.part),
         segments,

@@ -80,7 +80,7 @@ fn files_that_are_no_points() {
     check(
         "p.npy",
         &npy,
-        "p.npy: is not as long as its header says: is it complete?",
+        "p.npy: has the wrong length for its header: is it truncated?",
     );
     npy.extend(row(5.0, f32::NAN));
     check(

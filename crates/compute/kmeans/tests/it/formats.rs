@@ -88,7 +88,7 @@ fn parquet_that_is_no_points() {
     };
     let text = error("names.parquet");
     assert!(
-        text.contains("names.parquet: its column `name` (BYTE_ARRAY) is no number"),
+        text.contains("names.parquet: its column `name` (BYTE_ARRAY) is not numeric"),
         "{text}"
     );
     let text = error("null.parquet");

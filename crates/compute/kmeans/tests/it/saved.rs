@@ -294,11 +294,11 @@ fn what_is_missing_or_wrong_is_named_with_its_place() {
     let check = |text: &str, part: &str| refused(&world, "p.csv", text, part);
     check(
         "a,b\n1,1\n#N/A,2\n9,9\n8,9\n",
-        "line 3: field 1: `#N/A` is an error of a spreadsheet",
+        "line 3: field 1: `#N/A` is a spreadsheet error",
     );
     check("a\tb\tc\n1\t\t3\n4\t5\t\n", "line 2: field 2 is empty");
     check("1\t2\t3\n4\t5\t6\n7\t\t9\n", "line 3: field 2 is empty");
-    check("1,5 2,5\n3,5 4,5\n", "say --decimal comma");
+    check("1,5 2,5\n3,5 4,5\n", "pass --decimal comma");
     check("day,x\n2024-01-05,1\n2024-01-06,2\n", "--drop day");
     check("x,comment\n1,\"a\nb\"\n2,c\n3,d", "--drop comment");
 }

@@ -105,11 +105,11 @@ fn errors_say_whose_fault_it_was_and_how_often() {
     for (error, text) in [
         (
             failed(1, worker()),
-            "task m4 failed once; the last time: the worker failed: no room",
+            "task m4 failed once; last error: the worker failed: no room",
         ),
         (
             failed(4, user(None, false)),
-            "task m4 failed 4 times; the last time: the job's own code failed: no number",
+            "task m4 failed 4 times; last error: the job's own code failed: no number",
         ),
         (failed(1, user(None, true)), "no number"),
         (

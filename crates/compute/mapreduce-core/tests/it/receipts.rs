@@ -66,11 +66,11 @@ fn a_receipt_that_does_not_add_up_is_refused() {
         (|it| it.version = 2, "unknown version 2"),
         (
             |it| it.plan.maps = 4,
-            "the number of tasks is not the plan's",
+            "the number of tasks does not match the plan",
         ),
         (
             |it| it.plan.reduces = 1,
-            "the number of tasks is not the plan's",
+            "the number of tasks does not match the plan",
         ),
         (
             |it| _ = it.reduces[1].done.consumed.pop(),
@@ -82,11 +82,11 @@ fn a_receipt_that_does_not_add_up_is_refused() {
         ),
         (
             |it| it.reduces[0].done.consumed[0].records = 2,
-            "r0 read other records than m0 wrote for it",
+            "the records r0 read differ from those m0 wrote for it",
         ),
         (
             |it| it.reduces[1].done.consumed[2].digest = Digest(9),
-            "r1 read other records than m2 wrote for it",
+            "the records r1 read differ from those m2 wrote for it",
         ),
         (
             |it| _ = it.counters.insert("keys".to_owned(), 11),
@@ -119,7 +119,7 @@ fn a_receipt_that_does_not_add_up_is_refused() {
         ),
         (
             |it| _ = it.maps.pop(),
-            "the number of tasks is not the plan's",
+            "the number of tasks does not match the plan",
         ),
     ];
     for (change, why) in cases {

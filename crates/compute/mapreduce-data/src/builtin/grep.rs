@@ -55,7 +55,7 @@ impl Reducer for Print {
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
         let place = key.split_last_chunk::<8>();
-        let (location, position) = place.ok_or_else(|| UserError::new("a key without a place"))?;
+        let (location, position) = place.ok_or_else(|| UserError::new("a key has no position"))?;
         let mut line = location.strip_suffix(b"\0").unwrap_or(location).to_vec();
         line.extend_from_slice(format!(":{}:", u64::from_be_bytes(*position)).as_bytes());
         let start = line.len();

@@ -407,8 +407,8 @@ impl Reader {
                 return Err(InputError::Malformed {
                     location: self.location.clone(),
                     offset: self.position + (start + quote) as u64,
-                    reason: "a field opens with a quote here, and none closes it: fix it, or read \
-                             lines whatever their quotes (--format text)"
+                    reason: "a quoted field starts here and is never closed: fix it, or read \
+                             plain lines and ignore quotes (--format text)"
                         .to_owned(),
                 });
             }

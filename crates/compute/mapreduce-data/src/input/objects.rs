@@ -35,7 +35,7 @@ pub(super) fn list(location: &str) -> Result<Vec<(String, u64)>, InputError> {
     }
     let pattern = glob::Pattern::new(key).map_err(|error| InputError::Unsupported {
         location: location.to_owned(),
-        reason: format!("the pattern can't be read: {error}"),
+        reason: format!("invalid pattern: {error}"),
     })?;
     let path = parse(location, prefix.trim_end_matches('/'))?;
     let listed = Pending::start(runtime, async move {

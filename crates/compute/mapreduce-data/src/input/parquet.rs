@@ -109,7 +109,7 @@ fn invalid(error: ParquetError) -> io::Error {
 fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
     guard::quietly(read).map_or_else(
         |panic| {
-            let text = format!("it is damaged, or the reader of Parquet has a fault: {panic}");
+            let text = format!("it is damaged, or the Parquet reader has a bug: {panic}");
             Err(io::Error::new(io::ErrorKind::InvalidData, text))
         },
         |result| result.map_err(invalid),

@@ -141,7 +141,7 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
     }
     let unsupported = |error: glob::PatternError| InputError::Unsupported {
         location: location.to_owned(),
-        reason: format!("the pattern can't be read: {error}"),
+        reason: format!("invalid pattern: {error}"),
     };
     let before = found.len();
     for path in glob::glob(location).map_err(unsupported)? {

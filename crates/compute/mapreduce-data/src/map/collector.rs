@@ -185,7 +185,7 @@ impl<'a> Collector<'a> {
         let mut take = |key: &[u8], value: &[u8]| {
             let partition = self.partitioner.partition(key, self.task.partitions);
             if partition >= self.task.partitions || !combined.push(partition, key, value) {
-                let text = "the combiner made more than it was given, or keys of no partition";
+                let text = "the combiner emitted more than it received, or keys of no partition";
                 return Err(UserError::new(text));
             }
             Ok(())

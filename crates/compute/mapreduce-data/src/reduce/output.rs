@@ -182,7 +182,7 @@ impl Syncer {
     fn finish(self) -> io::Result<()> {
         drop(self.wake);
         let ended = self.thread.join();
-        ended.unwrap_or_else(|_| Err(io::Error::other("the thread that syncs panicked")))
+        ended.unwrap_or_else(|_| Err(io::Error::other("the sync thread panicked")))
     }
 }
 

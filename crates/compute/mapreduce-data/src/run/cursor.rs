@@ -120,7 +120,7 @@ impl Cursor {
         }
         let data = &self.data()[..self.end];
         let Some((key, value, next)) = decode_record(data, self.next) else {
-            return Err(corrupt(self.offset, "a pair is not whole"));
+            return Err(corrupt(self.offset, "a pair is truncated"));
         };
         let digest = match self.check {
             Check::Digest => Digest::of_joined(&data[key..next], value - key),
@@ -138,7 +138,7 @@ impl Cursor {
     #[cold]
     fn next_block(&mut self) -> Result<bool, RunError> {
         if self.next != self.end {
-            return Err(corrupt(self.offset, "a block holds more than its pairs"));
+            return Err(corrupt(self.offset, "a block has trailing bytes"));
         }
         let at = self.offset;
         let mut bytes = [0; HEADER_BYTES];
@@ -237,7 +237,7 @@ impl Cursor {
             Source::File { len, .. } => len,
         };
         if self.offset != len {
-            return Err(corrupt(self.offset, "something follows the end block"));
+            return Err(corrupt(self.offset, "trailing data after the end block"));
         }
         // Nothing can be read any more: give the memory back while the others go on.
         self.memory = Vec::new();
@@ -262,8 +262,8 @@ fn unpack(packed: &[u8], unpacked: usize, into: &mut Vec<u8>, at: u64) -> Result
     into.resize(unpacked, 0);
     match lz4_flex::block::decompress_into(packed, into) {
         Ok(len) if len == unpacked => Ok(()),
-        Ok(_) => Err(corrupt(at, "a compressed block is shorter than it says")),
-        Err(error) => Err(corrupt(at, format!("a packed block: {error}"))),
+        Ok(_) => Err(corrupt(at, "a compressed block is shorter than declared")),
+        Err(error) => Err(corrupt(at, format!("cannot decompress a block: {error}"))),
     }
 }
 
@@ -292,7 +292,7 @@ pub(crate) fn verify(
         sink(&block).map_err(VerifyError::Sink)?;
         if header.kind == Kind::End {
             if next != len {
-                return Err(corrupt(next, "something follows the end block").into());
+                return Err(corrupt(next, "trailing data after the end block").into());
             }
             return Ok(parse_end(&block));
         }

@@ -79,17 +79,17 @@ impl Header {
             u32::from_le_bytes(word)
         };
         if bytes[0] != MAGIC || bytes[3] != 0 {
-            return Err(corrupt(at, "no block starts here"));
+            return Err(corrupt(at, "invalid block header"));
         }
         if bytes[1] != VERSION {
-            let reason = format!("version {} of the format is unknown", bytes[1]);
+            let reason = format!("unknown format version {}", bytes[1]);
             return Err(corrupt(at, reason));
         }
         let kind = match bytes[2] {
             0 => Kind::Raw,
             1 => Kind::Lz4,
             2 => Kind::End,
-            kind => return Err(corrupt(at, format!("blocks of kind {kind} are unknown"))),
+            kind => return Err(corrupt(at, format!("unknown block kind {kind}"))),
         };
         let header = Self {
             kind,
@@ -99,7 +99,7 @@ impl Header {
             records: word(16),
         };
         if header.number != number {
-            let reason = format!("block {} where block {number} belongs", header.number);
+            let reason = format!("found block {}, expected block {number}", header.number);
             return Err(corrupt(at, reason));
         }
         let (stored, unpacked) = (header.stored as usize, header.unpacked as usize);
@@ -109,7 +109,7 @@ impl Header {
             Kind::End => stored == END_BYTES && unpacked == END_BYTES && header.records == 0,
         };
         if !fits {
-            return Err(corrupt(at, "lengths that no block has"));
+            return Err(corrupt(at, "invalid block lengths"));
         }
         Ok(header)
     }
@@ -118,7 +118,7 @@ impl Header {
     pub(crate) fn check(bytes: &[u8; HEADER_BYTES], block: &[u8], at: u64) -> Result<(), RunError> {
         let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[..20]), block);
         if crc.to_le_bytes() != bytes[20..] {
-            return Err(corrupt(at, "the checksum is wrong"));
+            return Err(corrupt(at, "checksum mismatch"));
         }
         Ok(())
     }

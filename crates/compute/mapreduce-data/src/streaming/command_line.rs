@@ -49,7 +49,7 @@ pub fn split(command: &str) -> Result<Vec<String>, SpecError> {
         return Err(error("names no program"));
     }
     if words.iter().any(|word| word.contains('\0')) {
-        return Err(error("holds a zero byte"));
+        return Err(error("contains a NUL byte"));
     }
     Ok(words)
 }

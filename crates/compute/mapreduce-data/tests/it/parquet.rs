@@ -172,7 +172,7 @@ fn what_holds_no_numbers_or_is_no_parquet_is_refused() {
     assert!(
         error
             .to_string()
-            .contains("its column `name` (BYTE_ARRAY) is no number"),
+            .contains("its column `name` (BYTE_ARRAY) is not numeric"),
         "{error}"
     );
     let text = world.write("text.parquet", "1,2\n3,4\n");

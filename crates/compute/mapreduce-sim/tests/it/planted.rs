@@ -94,7 +94,7 @@ fn sim_finds_a_fenced_coordinator_that_goes_on() {
 #[test]
 fn sim_finds_a_mismatch_that_is_ignored() {
     let expected = [
-        (RECEIPT, "read other records"),
+        (RECEIPT, "differ from those"),
         (RECEIPT, "is not deterministic"),
     ];
     finds(PlantedBug::MismatchIgnored, &expected, 400);
@@ -102,7 +102,7 @@ fn sim_finds_a_mismatch_that_is_ignored() {
 
 #[test]
 fn sim_finds_a_reduce_that_read_something_else() {
-    let expected = [(RECEIPT, "read other records")];
+    let expected = [(RECEIPT, "differ from those")];
     finds(PlantedBug::ConservationUnchecked, &expected, 100);
 }
 

@@ -45,7 +45,7 @@ impl Supervised {
 
 /// A command that runs this executable.
 fn command(program: &Program, words: &[String]) -> Result<Command, Error> {
-    let exe = std::env::current_exe().context("cannot find this program")?;
+    let exe = std::env::current_exe().context("cannot find the running binary")?;
     let mut command = Command::new(exe);
     command
         .args(&program.prefix)
@@ -93,7 +93,7 @@ pub(crate) async fn coordinator(
     let line = lines
         .next_line()
         .await
-        .context("the coordinator is silent")?;
+        .context("cannot read the coordinator's output")?;
     let address = line
         .as_deref()
         .and_then(|line| line.strip_prefix(READY))
@@ -101,7 +101,7 @@ pub(crate) async fn coordinator(
         .ok_or_else(|| Error::new("the coordinator did not start: see its message above"))?;
     if http_listen.is_some() {
         let line = lines.next_line().await;
-        let line = line.context("the coordinator is silent")?;
+        let line = line.context("cannot read the coordinator's output")?;
         eprintln!("{}", line.unwrap_or_default());
     }
     // Where it listened, so that workers find it again.
@@ -112,7 +112,7 @@ pub(crate) async fn coordinator(
         command.stdout(Stdio::null());
         command
             .spawn()
-            .context("cannot start the coordinator again")
+            .context("cannot restart the coordinator")
     };
     let errors_max = limits::COORDINATOR_ERRORS_MAX;
     let supervised = keep("the coordinator".to_owned(), child, errors_max, start);

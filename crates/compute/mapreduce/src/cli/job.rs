@@ -142,7 +142,7 @@ impl JobArgs {
             let mut request = self.request(step, registry, slots)?;
             if let Some(previous) = jobs.last() {
                 let resolved = request.function.resolve(registry);
-                resolved.context(format!("step {number} (`{}`) can't be run", request.name))?;
+                resolved.context(format!("cannot run step {number} (`{}`)", request.name))?;
                 request.inputs = vec![previous.request.output.clone()];
                 (request.input.format, request.input.encoding) = (None, Encoding::Bytes);
             }
@@ -239,7 +239,7 @@ impl LimitArgs {
     fn config(&self) -> Result<Config, Error> {
         let seconds = |flag: &str, value: f64| {
             Duration::try_from_secs_f64(value).context(format!(
-                "{flag} must be a number of seconds, and is {value}"
+                "{flag} must be a number of seconds, not {value}"
             ))
         };
         if !(0.0..=1.0).contains(&self.audit) {

@@ -99,7 +99,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
             Ok(false) => {}
             Ok(true) => {
                 let output = storage.location();
-                eprintln!("note: removed what an interrupted run had left in {output}");
+                eprintln!("note: removed the leftover files of an interrupted run in {output}");
             }
             Err(error) => {
                 scratch.leave();
@@ -120,14 +120,14 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         let cleanup = tokio::task::spawn_blocking(move || {
             for (storage, id) in claims {
                 if let Err(error) = publish::abandon(&*storage, &id) {
-                    tracing::warn!("cannot remove the files of attempts: {}", error.line());
+                    tracing::warn!("cannot remove attempt files: {}", error.line());
                 }
             }
             scratch.leave();
         });
         cleanup
             .await
-            .context("the files of the run can't be removed")?;
+            .context("cannot remove the run's temporary files")?;
         let (status, request) = result?;
         conclude(&status, request, started.elapsed())
     };
@@ -311,7 +311,7 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                 .because(Error::new(why.to_string()));
             Err(error.hint(match why {
                 JobError::NoWorkers { .. } => {
-                    "start workers with `kontiki mr worker`, or see why they ended".to_owned()
+                    "start workers with `kontiki mr worker`, or check why they exited".to_owned()
                 }
                 JobError::NonDeterministic { .. } => {
                     "the job's code gives different results for the same input: look for \
@@ -320,7 +320,7 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                         .to_owned()
                 }
                 JobError::TooManyBadRecords { .. } => {
-                    "look at the record, or allow more with --skip-bad-records".to_owned()
+                    "inspect the record, or allow more with --skip-bad-records".to_owned()
                 }
                 JobError::TaskFailed {
                     last:
@@ -346,7 +346,7 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                 _ => where_to_look(&request.output),
             }))
         }
-        State::Queued | State::Running => Err(Error::new("the job did not end")),
+        State::Queued | State::Running => Err(Error::new("the job did not finish")),
     }
 }
 

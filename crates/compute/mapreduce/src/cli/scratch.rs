@@ -99,7 +99,7 @@ fn take_lock(output: &Path, meta: &Path) -> Result<Lock, Error> {
         Err(TryLockError::WouldBlock) => {
             let output = output.display();
             Err(Error::new(format!("another job is writing to {output}"))
-                .hint("wait for its end, or choose another --output"))
+                .hint("wait for it to finish, or choose another --output"))
         }
         Err(TryLockError::Error(error)) => {
             tracing::info!(%error, "cannot lock the output directory against other runs");

@@ -87,7 +87,7 @@ impl CoordinatorArgs {
 
     fn store(&self) -> Result<Location, Error> {
         let store = &self.store;
-        let problem = format!("--store {store} is neither a directory nor addresses");
+        let problem = format!("--store {store} is neither a directory nor a list of addresses");
         store.parse().context(problem)
     }
 }

@@ -63,7 +63,7 @@ pub(crate) struct VerifyArgs {
     /// The output of a job
     #[arg(value_name = "DIR|URL")]
     output: String,
-    /// Don't read the inputs again
+    /// Do not re-read the inputs
     #[arg(long)]
     output_only: bool,
 }

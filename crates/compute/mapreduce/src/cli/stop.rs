@@ -16,7 +16,7 @@ pub(crate) struct Signals {
 impl Signals {
     /// Installs the handlers, so that the signals no longer terminate the process.
     pub(crate) fn listen() -> Result<Self, Error> {
-        let listen = |kind| signal(kind).context("cannot listen to signals");
+        let listen = |kind| signal(kind).context("cannot watch for signals");
         let hangup = SignalKind::hangup();
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,

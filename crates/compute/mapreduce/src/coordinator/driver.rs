@@ -224,7 +224,7 @@ impl Driver {
         let storage = storage::open(&spec.request.output)?;
         let (place, scratch) = (Arc::clone(&storage), self.scratch.join(&spec.id));
         let opened = tokio::task::spawn_blocking(move || History::open(place, scratch));
-        let mut history = opened.await.context("the history can't be opened")?;
+        let mut history = opened.await.context("cannot open the history")?;
         history.add(What::Opened(job.epoch().0));
         let mut running = Running {
             spec,
@@ -474,7 +474,7 @@ impl Driver {
             give_back(&spec).await;
             let splits = spec.splits.len();
             return Err(
-                Error::new(format!("a job with {splits} splits can't be kept"))
+                Error::new(format!("cannot persist a job with {splits} splits"))
                     .because(error)
                     .hint("is there space for --store? a larger --split-size makes fewer splits"),
             );
@@ -496,7 +496,7 @@ impl Driver {
             return self.finish(id, outcome).await;
         }
         Err(if self.jobs.contains_key(id) {
-            Error::new(format!("job {id} has ended already"))
+            Error::new(format!("job {id} has already ended"))
         } else {
             Error::new(format!("there is no job {id}")).hint("see `kontiki mr list`")
         })
@@ -600,7 +600,7 @@ async fn give_back(spec: &JobSpec) {
     });
     match released.await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "cannot remove the files of attempts"),
-        Err(error) => tracing::warn!(%error, "cannot remove the files of attempts"),
+        Ok(Err(error)) => tracing::warn!(%error, "cannot remove attempt files"),
+        Err(error) => tracing::warn!(%error, "cannot remove attempt files"),
     }
 }

@@ -60,14 +60,14 @@ impl History {
     /// Opens the history, appending to that of an earlier coordinator.
     pub(crate) fn open(storage: Arc<dyn Storage>, scratch: PathBuf) -> Self {
         let names = publish::diagnostics(&*storage).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot look for an earlier history");
+            tracing::warn!(%error, "cannot check for an earlier history");
             [publish::HISTORY, publish::TIMELINE]
         });
         let path = storage.draft(names[0], &scratch);
         let file = match open_at_end(&*storage, names[0], &path, &scratch) {
             Ok(file) => Some(file),
             Err(error) => {
-                tracing::warn!("there will be no history: {}", error.line());
+                tracing::warn!("cannot record the job's history: {}", error.line());
                 None
             }
         };
@@ -124,7 +124,7 @@ impl History {
         if let Some(delivery) = self.delivery.take()
             && let Err(error) = delivery.await
         {
-            tracing::warn!(%error, "the history was not sent");
+            tracing::warn!(%error, "cannot upload the history");
         }
         let closed = tokio::task::spawn_blocking(move || {
             let [history, timeline] = self.names;
@@ -148,7 +148,7 @@ impl History {
             }
         });
         if let Err(error) = closed.await {
-            tracing::warn!(%error, "the history was not finished");
+            tracing::warn!(%error, "cannot finalize the history");
         }
     }
 }
@@ -234,7 +234,7 @@ impl Entry {
                 Event::Joined(worker) => format!("{worker} joined"),
                 Event::Lost(worker) => format!("{worker} is lost"),
                 Event::Benched(worker) => {
-                    format!("{worker} failed often: others are preferred")
+                    format!("{worker} is deprioritized after repeated failures")
                 }
                 Event::Started {
                     attempt,
@@ -262,7 +262,7 @@ fn how_words(how: &mapreduce_core::How) -> String {
     use mapreduce_core::How;
     match how {
         How::Won => "done".to_owned(),
-        How::Beaten => "not needed any more".to_owned(),
+        How::Beaten => "superseded".to_owned(),
         How::Audited { same: true } => "audited, the same".to_owned(),
         How::Audited { same: false } => "audited, DIFFERENT".to_owned(),
         How::Failed(failure) => format!("FAILED: {failure}"),

@@ -47,7 +47,7 @@ impl Leader {
             {
                 told = true;
                 let leader = term.address;
-                tracing::info!(leader, "another coordinator leads: standing by");
+                tracing::info!(leader, "another coordinator is the leader: standing by");
             }
             let since = self.failing.as_ref().map(|(since, _)| *since);
             if since.is_some_and(|since| since.elapsed() > limits::STORE_OPENS)
@@ -87,7 +87,7 @@ impl Leader {
         let ask = self.leadership.poll_ask(now(self.clock))?;
         // An answer that comes too late to be of use is not waited for.
         let asked = time::timeout(limits::LEADER_TIMEOUT, self.ask(ask)).await;
-        let asked = asked.unwrap_or_else(|_| Err(Error::new("the store gives no answer")));
+        let asked = asked.unwrap_or_else(|_| Err(Error::new("the store does not respond")));
         let answer = match asked {
             Ok(answer) => {
                 self.failing = None;

@@ -27,7 +27,7 @@ pub(crate) fn plan(
     let id = request.id.take().unwrap_or_else(|| new_id("j"));
     if !publish::is_id(&id) {
         return Err(Error::new(
-            "a job's name has up to 32 lowercase letters and digits",
+            "a job's name must be at most 32 lowercase letters and digits",
         ));
     }
     let storage = storage::open(&request.output)?;
@@ -37,7 +37,7 @@ pub(crate) fn plan(
     // What the job's code says first: nothing is touched for a job that doesn't exist.
     let function = request.function.resolve(registry);
     function.context(format!(
-        "the job `{}` can't be run",
+        "cannot run the job `{}`",
         request.function.label()
     ))?;
     let splits = find_inputs(&request)?;
@@ -120,7 +120,7 @@ fn check_limits(request: &JobRequest) -> Result<(), Error> {
 fn find_inputs(request: &JobRequest) -> Result<Vec<Split>, Error> {
     plan_waves(&request.inputs, &request.input).map_err(|error| {
         let advice = error.advice();
-        let error = Error::new("the inputs can't be used").because(error);
+        let error = Error::new("cannot use the inputs").because(error);
         match advice {
             Some(advice) => error.hint(advice),
             None => error,

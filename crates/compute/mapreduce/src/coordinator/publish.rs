@@ -167,7 +167,8 @@ pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Resu
         if let Some(other) = &claimant {
             let what = format!("job {other} is writing to {location}, or was interrupted");
             return Err(Error::new(what).hint(
-                "choose another --output; if that job runs no more, add --overwrite to take its place",
+                "choose another --output; if that job is no longer running, add --overwrite to \
+                 replace it",
             ));
         }
     }
@@ -239,14 +240,14 @@ fn claim(storage: &dyn Storage, job: &str) -> Result<(), Error> {
         && claimant(storage)?.as_deref() != Some(job)
     {
         return Err(
-            Error::new(format!("another job begins to write to {location}"))
+            Error::new(format!("another job has started writing to {location}"))
                 .hint("choose another --output"),
         );
     }
     if storage.create(CLAIM, job.as_bytes())? == Created::New {
         storage.remove(&[CLAIM])?;
         return Err(Error::new(format!(
-            "the store of {location} overwrites objects that it was told only to create"
+            "the store of {location} overwrites existing objects on create-only writes"
         ))
         .hint(
             "without conditional writes (If-None-Match) two jobs could publish at once: use a \
@@ -322,7 +323,7 @@ pub(crate) fn publish(
     loop {
         match publish_once(storage, job, &inputs, receipt) {
             Err(error) if is_passing(&error) && since.elapsed() < limits::PUBLISH_TIMEOUT => {
-                tracing::warn!("retrying to publish: {}", error.line());
+                tracing::warn!("publishing failed; retrying: {}", error.line());
                 sleep(limits::PUBLISH_PAUSE);
             }
             result => return result,
@@ -383,7 +384,7 @@ fn publish_once(
     storage.replace(INPUTS, &json)?;
     storage.replace(SUCCESS, b"")?;
     if let Err(error) = keep_logs_of(storage, Some(job)).and_then(|()| release(storage)) {
-        tracing::warn!(%error, "cannot remove the files of attempts");
+        tracing::warn!(%error, "cannot remove attempt files");
     }
     Ok(())
 }

@@ -125,7 +125,7 @@ impl Running {
         let storage = Arc::clone(&self.storage);
         tokio::task::spawn_blocking(move || {
             if let Err(error) = mapreduce_core::check_receipt(&receipt) {
-                tracing::error!(error, "the receipt does not add up");
+                tracing::error!(error, "the receipt is inconsistent");
             }
             let result = publish::publish(&*storage, &job, splits, columns, receipt);
             let _gone = inputs.blocking_send(Input::Published { job, result });
@@ -138,7 +138,7 @@ impl Running {
         let storage = Arc::clone(&self.storage);
         tokio::task::spawn_blocking(move || {
             if let Err(error) = storage.remove(&[&publish::attempt_path(&file)]) {
-                tracing::warn!(%error, "cannot remove the file of an attempt");
+                tracing::warn!(%error, "cannot remove an attempt file");
             }
         });
     }

@@ -59,15 +59,15 @@ impl Service {
         };
         match tokio::time::timeout(self.leader_timeout, wait).await {
             Ok(Ok(Some(inputs))) => Ok(inputs),
-            Ok(_) => Err(Status::unavailable("the coordinator ends")),
+            Ok(_) => Err(Status::unavailable("the coordinator is stopping")),
             Err(_) => Err(Status::unavailable(
-                "this coordinator stands by: another one leads",
+                "this coordinator is on standby: another one is the leader",
             )),
         }
     }
 
     async fn ask<T>(&self, input: Input, reply: oneshot::Receiver<T>) -> Result<T, Status> {
-        let gone = |()| Status::unavailable("the coordinator ends, or was just replaced");
+        let gone = |()| Status::unavailable("the coordinator is stopping, or was just replaced");
         let inputs = self.leading().await?;
         inputs.send(input).await.map_err(|_| gone(()))?;
         reply.await.map_err(|_| gone(()))
@@ -113,7 +113,7 @@ impl Coordinator for Service {
         };
         if hello.format != limits::FORMAT {
             return Err(Status::invalid_argument(format!(
-                "the worker speaks format {}, and this coordinator {}: use one version",
+                "the worker uses format {}, and this coordinator {}: run the same version",
                 hello.format,
                 limits::FORMAT
             )));
@@ -131,7 +131,7 @@ impl Coordinator for Service {
             held,
             sender,
         };
-        let gone = |_| Status::unavailable("the coordinator ends");
+        let gone = |_| Status::unavailable("the coordinator is stopping");
         inputs.send(input).await.map_err(gone)?;
         tokio::spawn(listen(inputs, messages, connection, worker));
         Ok(Response::new(ReceiverStream::new(receiver)))
@@ -143,7 +143,7 @@ impl Coordinator for Service {
     ) -> Result<Response<SubmitReply>, Status> {
         let request = request.into_inner();
         if ![limits::FORMAT, limits::FORMAT_SETTINGS].contains(&request.format) {
-            return Err(Status::invalid_argument("unknown format: use one version"));
+            return Err(Status::invalid_argument("unknown format: run the same version"));
         }
         let job: JobRequest =
             decode(&request.request).map_err(|e| Status::invalid_argument(e.line()))?;

@@ -68,7 +68,7 @@ impl State {
             }
             sleep(Duration::from_millis(100)).await;
         }
-        let error = Error::new(format!("{key} can't be written to the store"));
+        let error = Error::new(format!("cannot write {key} to the store"));
         Err(match last {
             Some(last) => error.because(last),
             None => error,
@@ -94,7 +94,7 @@ impl State {
         let newest = limits::FORMAT_SETTINGS;
         if !(limits::FORMAT..=newest).contains(&format) {
             return Err(Error::new(format!(
-                "job {id} is in format {format}, and this program knows up to {newest}"
+                "job {id} has format {format}, but this program supports up to {newest}"
             )));
         }
         wire::decode(&found.value)
@@ -137,7 +137,7 @@ impl State {
                     Err(error) => last = Some(error),
                 },
                 Err(error @ (StoreError::Invalid { .. } | StoreError::Closed)) => {
-                    return Err(error).context("the journal can't be written");
+                    return Err(error).context("cannot write the journal");
                 }
                 Err(error) => {
                     // Said once: the next tries are a moment later.
@@ -149,7 +149,7 @@ impl State {
             }
             sleep(Duration::from_millis(100)).await;
         }
-        let error = Error::new("the journal can't be written");
+        let error = Error::new("cannot write the journal");
         Err(match last {
             Some(last) => error.because(last),
             None => error,

@@ -31,7 +31,7 @@ pub(crate) fn to_json(entries: &[Entry], is_running: bool) -> Value {
             "task": bar.task.to_string(),
             "colour": kind(bar).colour(),
             "is_running": is_open(bar),
-            "text": words(bar, if is_running { "running" } else { "did not end" }),
+            "text": words(bar, if is_running { "running" } else { "unfinished" }),
         })
     };
     let rows = sorted_rows(&bars, &names).into_iter().map(|(worker, row)| {

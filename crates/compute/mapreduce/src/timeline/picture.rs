@@ -65,9 +65,9 @@ impl Kind {
         match self {
             Self::Map => "map",
             Self::Reduce => "reduce",
-            Self::Backup => "second copy of a slow task",
-            Self::Audit => "executed again to compare",
-            Self::Unneeded => "not needed any more",
+            Self::Backup => "speculative execution",
+            Self::Audit => "determinism audit",
+            Self::Unneeded => "superseded",
             Self::Failed => "failed",
         }
     }
@@ -216,7 +216,7 @@ impl Picture {
         self.put(format_args!(
             "<g><title>{}</title><rect x=\"{x:.1}\" y=\"{:.1}\" width=\"{width:.1}\" height=\"{:.1}\" \
              rx=\"2\" fill=\"{colour}\"/>",
-            escape(&words(bar, "did not end")),
+            escape(&words(bar, "unfinished")),
             y + 2.0,
             ROW - 4.0
         ));
@@ -261,7 +261,7 @@ pub(super) fn words(bar: &Bar, unfinished: &str) -> String {
     let how = match &bar.how {
         None => unfinished.to_owned(),
         Some(How::Won) => "done".to_owned(),
-        Some(How::Beaten) => "not needed any more".to_owned(),
+        Some(How::Beaten) => "superseded".to_owned(),
         Some(How::Audited { same: true }) => "audited, the same".to_owned(),
         Some(How::Audited { same: false }) => "audited, different".to_owned(),
         Some(How::Failed(failure)) => format!("failed: {failure}"),

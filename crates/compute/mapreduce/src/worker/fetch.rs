@@ -231,14 +231,14 @@ impl Fetcher {
         let mut chunks = with_timeout(client.fetch(request)).await?.into_inner();
         let first = with_timeout(chunks.message()).await?;
         let extent: Extent = first
-            .ok_or_else(|| Error::new("the answer is empty"))
+            .ok_or_else(|| Error::new("the response is empty"))
             .and_then(|chunk| wire::decode(&chunk.extent))
             .map_err(Trouble::There)?;
         if extent.records != source.tally.records
             || extent.digest.to_u128() != source.tally.digest.0
         {
             return Err(Trouble::There(Error::new(
-                "it has another extent than the map reported",
+                "its extent differs from the one the map reported",
             )));
         }
         if let Some(file) = host_local {
@@ -340,7 +340,7 @@ impl Spool {
     }
 
     fn finish(self, extent: &Extent) -> Result<Kept, Trouble> {
-        let short = || Trouble::There(Error::new("the answer has the wrong length"));
+        let short = || Trouble::There(Error::new("the response has the wrong length"));
         match self {
             Self::Memory(bytes) if bytes.len() as u64 == extent.len => Ok(Kept::Memory(bytes)),
             Self::File(file, written) if written == extent.len => Ok(Kept::File(file, 0)),

@@ -159,7 +159,7 @@ impl Worker {
         let mut messages = client
             .work(ReceiverStream::new(receiver))
             .await
-            .context("the coordinator refused")?
+            .context("the coordinator refused the session")?
             .into_inner();
         self.was_accepted = true;
         for report in self.unacked.values_mut() {
@@ -317,7 +317,7 @@ impl Worker {
         }
         let task = assignment.task;
         if !self.done.insert(key.clone()) {
-            let message = "this attempt is over on this worker".to_owned();
+            let message = "this attempt has already ended on this worker".to_owned();
             let failure = Failure::Worker { message };
             return self.report_failure(key, task, failure);
         }

@@ -184,6 +184,6 @@ fn a_job_with_too_many_splits_is_refused_and_ends_nothing_else() {
     command.arg(lab.input()).arg("--output").arg(lab.output());
     command.args(["--coordinator", &cluster.address]);
     let said = failed(&command.output().unwrap());
-    assert!(said.contains("splits can't be kept"), "{said}");
+    assert!(said.contains("cannot persist a job"), "{said}");
     assert_eq!(cluster.ask(&["list"]), "");
 }

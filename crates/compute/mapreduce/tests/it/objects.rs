@@ -280,7 +280,7 @@ fn stores_that_cannot_be_used_are_refused_at_once_and_in_one_line() {
     });
     let lab = Lab::new(1).on_store(OUTPUT, store.environment());
     let text = failed(&lab.run("words", &["--workers", "1"]));
-    assert!(text.contains("overwrites objects"), "{text}");
+    assert!(text.contains("overwrites existing objects"), "{text}");
     assert!(text.contains("hint: without conditional writes"), "{text}");
     assert!(store.get("lab/out/_kontiki/attempts/job").is_none());
 

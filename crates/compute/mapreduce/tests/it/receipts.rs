@@ -93,7 +93,7 @@ fn inputs_that_changed_since_are_told_from_output_that_was_altered() {
     fs::write(&receipt, zeroed).unwrap();
     let (code, text) = verify(&["--output-only"]);
     assert_eq!(code, Some(2), "{text}");
-    assert!(text.contains("differ about what was read"), "{text}");
+    assert!(text.contains("disagree about the input"), "{text}");
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn the_next_run_takes_over_what_a_killed_one_left() {
     succeeded(&next);
     let said = String::from_utf8_lossy(&next.stderr);
     assert!(
-        said.contains("note: removed what an interrupted run"),
+        said.contains("note: removed the leftover files"),
         "{said}"
     );
     assert_eq!(lab.lines(), lab.expected_words());
@@ -78,7 +78,7 @@ fn the_claim_of_a_job_that_was_handed_in_is_left_alone() {
     std::fs::write(&claim, "j0123456789ab").unwrap();
     let text = failed(&lab.run("words", &["--workers", "1"]));
     assert!(text.contains("job j0123456789ab is writing to"), "{text}");
-    assert!(text.contains("add --overwrite to take its place"), "{text}");
+    assert!(text.contains("add --overwrite to replace it"), "{text}");
     assert!(claim.exists());
     succeeded(&lab.run("words", &["--workers", "1", "--overwrite"]));
 }

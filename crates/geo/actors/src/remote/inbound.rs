@@ -75,7 +75,7 @@ impl Inbound {
         };
         if frame.version != VERSION {
             let text = format!(
-                "this node speaks version {VERSION} of the protocol between actors, not {}",
+                "this node speaks version {VERSION} of the actor protocol, not {}",
                 frame.version
             );
             return Err(Status::failed_precondition(text));

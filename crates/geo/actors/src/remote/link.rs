@@ -183,7 +183,7 @@ pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
             complained = false;
         }
         if !complained {
-            tracing::info!("no connection to {}: {failure}; trying again", link.address);
+            tracing::info!("no connection to {}: {failure}; retrying", link.address);
             complained = true;
         }
         sleep(backoff.advance()).await;

@@ -80,7 +80,7 @@ pub struct Balance {
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AccountError {
     /// The balance is too low.
-    #[error("there is only {0} on the account")]
+    #[error("insufficient funds: the balance is {0}")]
     TooLittle(u64),
     /// The balance suffices, but other regions must first grant from their shares.
     #[error("only {0} of it can be spent in this region at the moment")]

@@ -338,7 +338,7 @@ impl Actor for Hub {
                 if let Err(error) = self.region.on_packet(moment, &packet) {
                     self.aside += 1;
                     self.net.set_aside(&packet, &error.to_string());
-                    return Err(format!("set aside a malformed packet: {error}").into());
+                    return Err(format!("quarantined a malformed packet: {error}").into());
                 }
             }
             HubMessage::Written(ticket, outcome) => return self.on_written(ticket, outcome),

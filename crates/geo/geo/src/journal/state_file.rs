@@ -210,7 +210,7 @@ impl Writer {
         fs::rename(self.dir.join(NAME_STAGED), &path)?;
         files::sync_names_around(&path)?;
         let cut = self.log.send(Item::Compact(staged.position, staged.bytes));
-        cut.map_err(|_| io::Error::other("the log has ended"))?;
+        cut.map_err(|_| io::Error::other("the log writer has stopped"))?;
         if let Some(Err(error)) = before.map(|before| files::let_go(&before)) {
             tracing::warn!("cannot release the previous checkpoint gradually: {error}");
         }

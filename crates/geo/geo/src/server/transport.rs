@@ -53,7 +53,7 @@ impl Net for Transport {
         if route.waiting() < PACKETS_MAX
             && let Err(error) = route.tell(&HubMessage::Packet(packet))
         {
-            tracing::debug!("a packet for {address} is dropped: {error}");
+            tracing::debug!("dropped a packet for {address}: {error}");
         }
     }
 

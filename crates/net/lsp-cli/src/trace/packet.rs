@@ -82,7 +82,7 @@ impl Seen {
                 Described { text, is_heartbeat }
             }
             Err(error) => Described {
-                text: format!("no message: {error}"),
+                text: format!("malformed: {error}"),
                 is_heartbeat: false,
             },
         }
@@ -113,11 +113,11 @@ impl Seen {
             sent.times += 1;
             sent.latest = now;
             let useless = if sent.acked {
-                ", acknowledged before"
+                ", already acknowledged"
             } else {
                 ""
             };
-            return format!("  time {}, {after} ms after the last{useless}", sent.times);
+            return format!("  attempt {}, {after} ms after the last{useless}", sent.times);
         }
         if sent.len() == REMEMBERED_MAX {
             sent.pop_first();
@@ -139,7 +139,7 @@ impl Seen {
         let again = if sent.acked { "again, " } else { "" };
         sent.acked = true;
         format!(
-            "  {again}{} ms after it came by",
+            "  {again}{} ms after the message",
             milliseconds(now, sent.first)
         )
     }
@@ -151,16 +151,16 @@ fn describe_v2(datagram: &[u8]) -> String {
     let length = datagram.len();
     let id = datagram.get(1..).and_then(|rest| rest.first_chunk());
     let Some(id) = id.copied().map(u64::from_be_bytes) else {
-        return format!("no message: {length} B");
+        return format!("malformed: {length} B");
     };
     let number = datagram.get(9..).and_then(|rest| rest.first_chunk());
     let number = number.copied().map(u64::from_be_bytes);
     match (datagram[0], number) {
         (0x80 | 0x81, Some(number)) => format!("Packet {number} to {id:016x}, {length} B"),
         (0x90, _) => format!("Accept to {id:016x}, {length} B"),
-        (0xa0, _) => format!("Retry to {id:016x}: ask again with this cookie, {length} B"),
+        (0xa0, _) => format!("Retry to {id:016x}: resend with this cookie, {length} B"),
         (0xb0, _) => format!("Reset of {id:016x}: no such connection, {length} B"),
-        (kind, _) => format!("no message: kind {kind:#04x}, {length} B"),
+        (kind, _) => format!("malformed: kind {kind:#04x}, {length} B"),
     }
 }
 
@@ -210,23 +210,23 @@ mod tests {
         assert_eq!(say(0, there, &data), r#"Data c1 s8 6 B "hello\n""#);
         assert_eq!(
             say(200, there, &data),
-            r#"Data c1 s8 6 B "hello\n"  time 2, 200.0 ms after the last"#
+            r#"Data c1 s8 6 B "hello\n"  attempt 2, 200.0 ms after the last"#
         );
-        assert_eq!(say(250, back, &ack), "Ack c1 s8  250.0 ms after it came by");
+        assert_eq!(say(250, back, &ack), "Ack c1 s8  250.0 ms after the message");
         assert_eq!(
             say(300, back, &ack),
-            "Ack c1 s8  again, 300.0 ms after it came by"
+            "Ack c1 s8  again, 300.0 ms after the message"
         );
         assert_eq!(
             say(301, there, &data),
-            r#"Data c1 s8 6 B "hello\n"  time 3, 101.0 ms after the last, acknowledged before"#
+            r#"Data c1 s8 6 B "hello\n"  attempt 3, 101.0 ms after the last, already acknowledged"#
         );
         let all = encoded(&Message::CAck { id, seq });
         assert_eq!(say(302, back, &all), "CAck c1 s8  acknowledges 0");
-        assert_eq!(say(303, there, b"{"), "no message: not a JSON message");
+        assert_eq!(say(303, there, b"{"), "malformed: not a JSON message");
         assert_eq!(
             say(304, there, &[0x40; 30]),
-            "no message: not a JSON message"
+            "malformed: not a JSON message"
         );
     }
 
@@ -243,8 +243,8 @@ mod tests {
         };
         assert_eq!(packet(0x81, 40), "Packet 3 to 0000000000000007, 40 B");
         assert_eq!(packet(0x90, 90), "Accept to 0000000000000007, 90 B");
-        assert_eq!(packet(0x80, 12), "no message: kind 0x80, 12 B");
-        assert_eq!(describe_v2(&[0x80]), "no message: 1 B");
+        assert_eq!(packet(0x80, 12), "malformed: kind 0x80, 12 B");
+        assert_eq!(describe_v2(&[0x80]), "malformed: 1 B");
     }
 
     #[test]

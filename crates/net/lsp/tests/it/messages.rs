@@ -141,7 +141,7 @@ async fn a_configuration_that_makes_no_sense_is_refused() {
     let mut config = quick();
     config.core.window_size = 0;
     let error = Server::bind(any_port(), config).await.unwrap_err();
-    assert_eq!(error.to_string(), "configuration is not valid");
+    assert_eq!(error.to_string(), "invalid configuration");
     let mut config = quick();
     config.socket_buffer_bytes = 1;
     assert!(Client::connect(any_port(), config).await.is_err());

@@ -121,7 +121,7 @@ fn a_sender_of_lines_says_that_they_arrived() {
             ConnError::ClosedByPeer
         );
         let (code, last) = sender.ended();
-        let expected = "sent 2 messages; everything that was sent has arrived";
+        let expected = "sent 2 messages; all messages were delivered";
         assert_eq!((code, last.as_str()), (Some(0), expected));
     });
 }
@@ -139,7 +139,7 @@ fn what_a_stopped_receiver_has_not_taken_is_waited_for() {
     sender.type_in("second\n");
     // The end of its input.
     drop(sender.child.stdin.take());
-    sender.says("waiting for the other end to take ");
+    sender.says("waiting for the peer to acknowledge ");
     receiver.signal(Signal::CONT);
     let (code, last) = sender.ended();
     assert_eq!((code, last.as_str()), (Some(0), ""));
@@ -161,13 +161,13 @@ fn who_does_not_wait_is_told_what_may_be_lost() {
     receiver.pause();
     sender.type_in("second\nthird\n");
     drop(sender.child.stdin.take());
-    sender.says("waiting for the other end");
+    sender.says("waiting for the peer");
     sender.interrupt();
     let (code, last) = sender.ended();
     assert_eq!(code, Some(2), "{last}");
     // Whether the first was acknowledged by then is for the scheduler to say.
     assert!(
-        last.starts_with("sent 3 messages; not waited for: the last "),
+        last.starts_with("sent 3 messages; interrupted: the last "),
         "{last}"
     );
     receiver.signal(Signal::CONT);
@@ -188,7 +188,7 @@ fn a_receiver_that_died_is_said_to_be_gone() {
     let (code, last) = sender.ended();
     assert_eq!(code, Some(2), "{last}");
     assert!(
-        last.starts_with("sent 2 messages; the other end is gone: the last "),
+        last.starts_with("sent 2 messages; the connection was lost: the last "),
         "{last}"
     );
     receiver.signal(Signal::CONT);
@@ -260,8 +260,8 @@ fn a_file_for_one_that_prints_lines_is_refused() {
     let receiver = Running::listen("recv", &[]);
     let sender = Running::client(&["send", &receiver.address, file.path().to_str().unwrap()]);
     let (code, last) = sender.ended();
-    let expected =
-        "error: the other end did not store it: it prints messages, and takes a file with --into";
+    let expected = "error: the receiver did not store the file: it only prints messages; it \
+                    needs --into to accept a file";
     assert_eq!((code, last.as_str()), (Some(2), expected));
 }
 
@@ -276,7 +276,7 @@ fn an_echo_server_delivers_its_echoes_and_says_goodbye() {
         assert!(matches!(client.read().await, Err(ReadError::ClosedByPeer)));
     });
     let (code, last) = echo.ended();
-    let expected = "echoed 1 message; everything that was sent has arrived";
+    let expected = "echoed 1 message; all messages were delivered";
     assert_eq!((code, last.as_str()), (Some(0), expected));
 }
 
@@ -307,7 +307,7 @@ fn a_stop_before_the_first_connection_does_not_wait() {
         silent.recv(&mut [0; 2_000]).unwrap();
         client.interrupt();
         let (code, last) = client.ended();
-        let expected = format!("interrupted before there was a connection: nothing was {what}");
+        let expected = format!("interrupted before connecting: nothing was {what}");
         assert_eq!((code, last), (Some(1), expected));
     }
 }

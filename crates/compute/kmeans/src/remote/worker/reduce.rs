@@ -38,7 +38,7 @@ pub(super) async fn reduce(
             Ok((counts, sums)) if counts.len() == keys.len() && sums.len() == total.sums.len() => {
                 total.add(&counts, &sums);
             }
-            Ok(_) => return Err(Status::internal("a mapper sent sums of another shape")),
+            Ok(_) => return Err(Status::internal("a mapper sent sums of the wrong shape")),
             Err(status) => {
                 tracing::warn!(part = source.part, address = %source.address, %status, "fetch failed");
                 state.peers.lock().await.remove(&source.address);

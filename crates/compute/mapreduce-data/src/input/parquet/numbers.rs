@@ -59,7 +59,7 @@ fn objection(column: &ColumnDescriptor) -> Option<String> {
     if column.path().parts().len() > 1 || column.max_rep_level() > 0 {
         return Some("is nested: a coordinate needs a column of its own".to_owned());
     }
-    (!NUMBERS.contains(&kind)).then(|| format!("({kind}) is no number"))
+    (!NUMBERS.contains(&kind)).then(|| format!("({kind}) is not numeric"))
 }
 
 /// The columns that pandas wrote for its index.
