@@ -1,10 +1,9 @@
-//! `cargo xtask bench`: Kontiki beside what one would use instead, on this machine.
+//! `cargo xtask bench`: compares Kontiki with its alternatives on the local machine.
 //!
-//! Every system runs on its own fresh directory on loopback, one system at a time, and the
-//! rounds are interleaved (A B C, A B C, ..) so that a disturbance hits all of them alike.
-//! The table has medians. Throughput on a shared machine says little by itself, so the
-//! CPU time and the fsyncs of each operation stand beside it: those hardly depend on
-//! what else was running.
+//! Every system runs in its own fresh directory on loopback, one at a time. Rounds are interleaved
+//! (A B C, A B C, ..) so that noise affects all systems alike, and the table shows medians.
+//! Throughput on a shared machine is unreliable, so the table also has CPU time and fsyncs per
+//! operation, which hardly depend on other load.
 
 use std::fs;
 use std::path::PathBuf;
@@ -179,7 +178,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<()> {
     Ok(())
 }
 
-/// Where benchmarks keep data and results.
+/// The directory for the benchmarks' data and results.
 fn directory() -> Result<PathBuf> {
     let directory = sh::root().join("target/bench");
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
@@ -206,7 +205,7 @@ fn prebuilt(name: &str) -> Option<PathBuf> {
     Some(directory.join(name)).filter(|program| program.exists())
 }
 
-/// Builds the `kontiki` binary as users get it and says where it is; or takes the one that `KONTIKI_BINARY` names.
+/// Builds the release `kontiki` binary and returns its path, unless `KONTIKI_BINARY` names one.
 pub(crate) fn build_kontiki() -> Result<PathBuf> {
     if let Some(binary) = std::env::var_os("KONTIKI_BINARY") {
         return Ok(binary.into());
@@ -227,7 +226,7 @@ pub(crate) fn build_kontiki() -> Result<PathBuf> {
     Ok(sh::root().join("target/release/kontiki"))
 }
 
-/// What a program prints about itself, on one line.
+/// A program's version output, on one line.
 fn version_of(program: &str, args: &[&str]) -> String {
     let output = Command::new(program).args(args).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());

@@ -14,7 +14,8 @@ use crate::bench::report;
 use crate::sh;
 
 const TEST: &str = "chaos::every_answer_can_be_explained_whatever_breaks";
-/// What the test calls its own, so that all that it makes is gone when it ends, however it ends.
+/// The `unshare` flags that isolate the test, so that its mounts, links and processes are removed
+/// however it ends.
 const NAMESPACES: [&str; 6] = [
     "--mount",
     "--net",
@@ -57,7 +58,7 @@ fn minutes(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Runs it, and writes what happened to docs/benchmarks.md.
+/// Runs the test, and writes its results to docs/benchmarks.md.
 pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     let directory = sh::root().join("target/chaos").join(args.seed.to_string());
     if directory.exists() {
@@ -103,7 +104,7 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     save(args, &directory, alone)
 }
 
-/// `alone`: every node had a machine of its own.
+/// Saves the results. `alone` is true if the nodes ran in separate namespaces.
 fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
     let ChaosArgs {
         seed,

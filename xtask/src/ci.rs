@@ -67,7 +67,7 @@ fn sources() -> Result<()> {
     Ok(())
 }
 
-/// Seeds differ with each commit and can be run again from it.
+/// Runs the Raft simulator with seeds derived from the commit, so that a run is reproducible.
 fn sim() -> Result<()> {
     let first = sh::commit_seed().unwrap_or(1);
     let (first, seeds) = (first.to_string(), "300");

@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers what packaging asks of the real program.
+    /// A stand-in for the real program, which answers the calls that packaging makes.
     const SCRIPT: &str = "#!/bin/sh\ncase \"$*\" in\n\
         --version) echo 'kontiki 1.2.3 (abcdef)' ;;\n\
         --help) printf 'A database.\\n\\nCommands:\\n  serve  Run a node\\n' ;;\n\

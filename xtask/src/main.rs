@@ -1,9 +1,8 @@
-//! The project's own tools: `cargo xtask <command>`.
+//! The project's development tools: `cargo xtask <command>`.
 //!
-//! Everything that a developer or a machine runs on this repository is a command here, so
-//! that both run the same thing: CI is `cargo xtask ci <job>` and nothing else. The tool
-//! needs only a Rust toolchain; whatever else it can use (cargo-deny, redis-server,
-//! etcd, perf) is optional, and what is skipped without it is said.
+//! Developers and CI run the same commands: CI is only `cargo xtask ci <job>`. The tool needs only
+//! a Rust toolchain. Other programs (cargo-deny, redis-server, etcd, perf) are optional, and steps
+//! that are skipped without them are reported.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,

@@ -18,13 +18,13 @@ use serde::Deserialize;
 use crate::sh;
 use crate::tidy::Tree;
 
-/// The least part of the changes that must be caught, in percent.
+/// The minimum percentage of mutants that must be caught.
 const CAUGHT_PERCENT_MIN: f64 = 95.0;
-/// Where cargo-mutants writes, within the repository; ignored by git.
+/// The output directory of cargo-mutants, within the repository; ignored by git.
 const OUTPUT: &str = "target/mutants";
-/// How long the simulator may take for one change, in seconds.
+/// The simulator's timeout for one mutant, in seconds.
 const SIMULATOR_SECONDS_MAX: &str = "900";
-/// Tests that live among the sources, and bugs on purpose.
+/// Files that are not mutated: fuzz targets and planted bugs.
 const NOT_THE_CORE: [&str; 3] = ["**/fuzz.rs", "**/fuzz/**", "**/planted.rs"];
 
 /// Arguments of `cargo xtask mutants`.
@@ -40,7 +40,7 @@ pub(crate) struct MutantsArgs {
     shard: Option<String>,
 }
 
-/// The changes that no test can notice, as a core's `mutants.toml` has them.
+/// The equivalent mutants that a core's `mutants.toml` lists.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Harmless {
@@ -52,21 +52,21 @@ struct Harmless {
 #[serde(deny_unknown_fields)]
 struct Reason {
     why: String,
-    /// As this command prints them.
+    /// The mutants, in the form that this command prints.
     changes: Vec<String>,
 }
 
-/// What became of the changes, each a line as cargo-mutants names it.
+/// The results of a run. Missed mutants are named as cargo-mutants prints them.
 #[derive(Debug, Default)]
 struct Outcome {
     caught: usize,
-    /// Caught, too: the tests of the other changes end.
+    /// Mutants whose tests timed out. These count as caught.
     hung: usize,
     not_built: usize,
     missed: Vec<String>,
 }
 
-/// Makes the changes, prints which were missed, and fails if they are too many.
+/// Tests the mutants, prints the missed ones, and fails if there are too many.
 pub(crate) fn run(args: &MutantsArgs) -> Result<()> {
     if !sh::have(&sh::cargo(), &["mutants", "--version"]) {
         bail!("cargo-mutants is not installed: cargo install --locked cargo-mutants");
@@ -111,7 +111,7 @@ fn simulator(tree: &Tree, core: &str) -> Option<String> {
     tree.crates().contains_key(&*name).then_some(name)
 }
 
-/// A regular expression for this text and no other.
+/// A regular expression that matches exactly this text.
 fn exactly(text: &str) -> String {
     let mut pattern = String::from("^");
     for letter in text.chars() {
@@ -160,8 +160,8 @@ fn read_outcome(root: &Path) -> Result<Outcome> {
     })
 }
 
-/// A change as `mutants.toml` names it: its file, what was done, and the code from there on.
-/// Line numbers would be wrong after the next edit above them.
+/// A mutant's name in `mutants.toml`: its file, the mutation, and the code from there on. Line
+/// numbers would be wrong after the next edit above them.
 fn describe(core: &Path, line: &str) -> Result<String> {
     let parts = || {
         let (place, change) = line.split_once(": ")?;
@@ -193,8 +193,8 @@ fn read_harmless(path: &Path) -> Result<Harmless> {
     }
 }
 
-/// Prints the outcome. `whole`: every change was made, so that what is listed and wasn't missed
-/// can leave the list.
+/// Prints the outcome. If `whole`, every mutant was tested, so listed mutants that were not missed
+/// are reported as obsolete.
 fn report(
     core: &str,
     outcome: &Outcome,
@@ -239,7 +239,7 @@ fn report(
     Ok(())
 }
 
-/// What part of the changes that matter was caught.
+/// The percentage of non-equivalent mutants that were caught.
 fn percent(caught: usize, missed: usize) -> f64 {
     let all = caught + missed;
     if all == 0 {

@@ -25,7 +25,7 @@ use crate::runner::discover::Test;
 use crate::runner::load::Load;
 use crate::runner::report::Report;
 
-/// The most real-time tests per core. They mostly wait.
+/// The maximum number of real-time tests per core. They mostly wait.
 const WAITING_PER_CORE: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 

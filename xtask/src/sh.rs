@@ -1,4 +1,4 @@
-//! Running other programs: shown before they run, from the repository's root.
+//! Runs other programs from the repository's root, and prints each command first.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ pub(crate) fn root() -> PathBuf {
         .map_or_else(|| here.clone(), Path::to_path_buf)
 }
 
-/// The cargo that runs us, so that a toolchain override stays in force.
+/// The cargo that started this tool, so that a toolchain override stays in force.
 pub(crate) fn cargo() -> String {
     env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned())
 }
@@ -35,7 +35,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Says whether `program --version` (or what `args` say) can be run.
+/// Returns true if the program can be run with `args`, such as `--version`.
 pub(crate) fn have(program: &str, args: &[&str]) -> bool {
     Command::new(program)
         .args(args)
@@ -70,7 +70,7 @@ pub(crate) fn run_cargo<S: AsRef<OsStr>>(args: &[S], env: &[(&str, &str)]) -> Re
     run(&cargo(), args, env)
 }
 
-/// Runs a program to its end; an exit code other than zero is an error.
+/// Runs a program to completion. A nonzero exit code is an error.
 pub(crate) fn run<S: AsRef<OsStr>>(program: &str, args: &[S], env: &[(&str, &str)]) -> Result<()> {
     let status = status(program, args, env)?;
     if !status.success() {
@@ -79,7 +79,7 @@ pub(crate) fn run<S: AsRef<OsStr>>(program: &str, args: &[S], env: &[(&str, &str
     Ok(())
 }
 
-/// Runs a program to its end, after printing the command, and says how it ended.
+/// Prints a command, runs it to completion, and returns its exit status.
 pub(crate) fn status<S: AsRef<OsStr>>(
     program: &str,
     args: &[S],
@@ -115,7 +115,7 @@ fn shown<S: AsRef<OsStr>>(program: &str, args: &[S], env: &[(&str, &str)]) -> St
     words.join(" ")
 }
 
-/// A number made from the hash of the checked-out commit.
+/// A seed derived from the hash of the checked-out commit.
 pub(crate) fn commit_seed() -> Option<u64> {
     let output = Command::new("git")
         .args(["rev-parse", "--short=12", "HEAD"])

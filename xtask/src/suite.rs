@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 
 use crate::{reference, sh};
 
-/// Rewrites the expected output that tests hold.
+/// Rewrites the tests' expected output.
 pub(crate) fn bless(args: &[String]) -> Result<()> {
     let scope: &[&str] = if args.is_empty() {
         &["--workspace"]
@@ -157,7 +157,7 @@ pub(crate) struct DemoArgs {
     seed: u64,
 }
 
-/// Runs the test of the same content at full size, and shows what it prints.
+/// Runs the demo's test at full size, and shows its output.
 pub(crate) fn demo(args: &DemoArgs) -> Result<()> {
     let test = match args.demo {
         Demo::Words => "real_input::",

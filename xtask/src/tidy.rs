@@ -1,8 +1,8 @@
-//! Repository checks: what should hold everywhere and no compiler looks at.
+//! Repository checks for the rules that the compiler does not enforce.
 //!
 //! A check reads the [`Tree`] and reports findings as `path:line: what is wrong, what to do
-//! instead`. Each check has a small test of its own; that the repository passes all of them
-//! is a test too, so `cargo xtask test` covers it.
+//! instead`. Each check has its own small test. Another test runs all of them on the repository, so
+//! `cargo xtask test` covers it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,7 @@ mod wording;
 
 pub(crate) use manifests::CORES;
 
-/// Directories that hold nothing of ours.
+/// Directories that hold no project sources.
 const SKIPPED: &[&str] = &[
     ".git",
     "target",
@@ -32,10 +32,10 @@ const SKIPPED: &[&str] = &[
     "artifacts",
     ".venv",
 ];
-/// Larger files are looked at by size alone.
+/// Larger files are checked only for their size.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 
-/// Something to mend.
+/// A violation that a check found.
 #[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Finding {
     path: String,
@@ -155,7 +155,7 @@ fn read_file(root: &Path, path: &Path, metadata: &fs::Metadata) -> Result<Source
     })
 }
 
-/// What a check reports to.
+/// Collects the findings of the checks.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     findings: Vec<Finding>,

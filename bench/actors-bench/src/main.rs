@@ -84,7 +84,7 @@ async fn bare(count: u64) -> Measured {
     Ok((start.elapsed(), sum))
 }
 
-/// Adds numbers up, and tells the sum when all have come.
+/// Sums the numbers, and reports the total after the last one.
 struct Adder {
     sum: u64,
     missing: u64,

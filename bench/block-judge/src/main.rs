@@ -1,9 +1,9 @@
-//! Has blocks that `kontiki miner block` mines judged by those who know the rules.
+//! Validates the blocks that `kontiki miner block` mines, with independent implementations.
 //!
-//! It plays a node of a new regtest chain: answers `getblocktemplate` as Bitcoin Core does,
-//! with transactions that spend earlier rewards, hands the answer to the `kontiki` binary, and
-//! looks at the block that comes back with the crate `bitcoin`. With `--node` a real node of
-//! Bitcoin Core answers `getblocktemplate`, gets every block, and has the last word.
+//! It acts as the node of a new regtest chain: it answers `getblocktemplate` as Bitcoin Core does,
+//! with transactions that spend earlier rewards, passes the template to the `kontiki` binary, and
+//! checks the resulting block with the crate `bitcoin`. With `--node`, a real Bitcoin Core node
+//! answers `getblocktemplate` and must accept every block.
 //!
 //! ```text
 //! cargo build -p kontiki
@@ -34,7 +34,7 @@ mod node;
 
 use node::Node;
 
-/// What each transaction leaves to the miner.
+/// The fee of each transaction.
 const FEE: Amount = Amount::from_sat(1_000);
 /// Blocks after which a reward may be spent.
 const MATURITY: usize = 100;
@@ -100,7 +100,7 @@ fn main() -> Result<()> {
 
 type Spoil = fn(&mut Block);
 
-/// Ways to spoil a block, and what Bitcoin Core then calls it.
+/// Ways to invalidate a block, each with Bitcoin Core's reject reason.
 const SPOILT: [(Spoil, &str); 3] = [
     (spoil_nonce, "high-hash"),
     (spoil_payment, "bad-txnmrklroot"),
@@ -122,7 +122,7 @@ fn refuse_spoilt(args: &Args, proposal: &Proposal, block: &Block) -> Result<()> 
     Ok(())
 }
 
-/// The next nonce that fails to meet the target.
+/// Advances to the next nonce that misses the target.
 fn spoil_nonce(block: &mut Block) {
     while block.header.validate_pow(block.header.target()).is_ok() {
         block.header.nonce = block.header.nonce.wrapping_add(1);
@@ -133,7 +133,7 @@ fn spoil_payment(block: &mut Block) {
     block.txdata[0].output[0].value += Amount::from_sat(1);
 }
 
-/// As before, but with a header and work that fit.
+/// Overpays the coinbase, and recomputes the Merkle root and the proof of work.
 fn overpay(block: &mut Block) {
     spoil_payment(block);
     block.header.merkle_root = block.compute_merkle_root().expect("there is a coinbase");
@@ -142,7 +142,7 @@ fn overpay(block: &mut Block) {
     }
 }
 
-/// Has the binary make a block.
+/// Runs the binary to mine a block.
 fn mine(args: &Args, height: u32, template: &Value) -> Result<Block> {
     let mut command = Command::new(&args.kontiki);
     command.args(["miner", "block", "--template", "-", "--pay-to"]);
@@ -177,7 +177,7 @@ fn pay_script() -> ScriptBuf {
     ScriptBuf::new_p2wsh(&anyone_can_spend().wscript_hash())
 }
 
-/// A regtest chain, as far as the next block needs it.
+/// The state of a regtest chain that the next block depends on.
 struct Chain {
     tip: Header,
     height: u32,
@@ -197,8 +197,8 @@ impl Chain {
         }
     }
 
-    /// What a node would have the next miner include: up to four transactions, each of which
-    /// spends the one before.
+    /// Chooses the next block's contents: up to four transactions, each of which spends the
+    /// previous one.
     fn propose(&self) -> Proposal {
         let height = self.height + 1;
         let mut transactions = Vec::new();
@@ -253,7 +253,7 @@ fn spend(previous: OutPoint, value: Amount) -> Transaction {
     }
 }
 
-/// What the next block must be.
+/// The expected contents of the next block.
 struct Proposal {
     height: u32,
     previous: BlockHash,
@@ -263,7 +263,7 @@ struct Proposal {
 }
 
 impl Proposal {
-    /// As Bitcoin Core answers `getblocktemplate`.
+    /// The template, in the format of Bitcoin Core's `getblocktemplate`.
     fn template(&self) -> Value {
         let transactions = self.transactions.iter().map(|transaction| {
             json!({
@@ -305,7 +305,7 @@ impl Proposal {
         format!("6a24aa21a9ed{commitment}")
     }
 
-    /// Whether a block is what was asked for and keeps the rules.
+    /// Fails unless the block matches the proposal and the consensus rules.
     fn judge(&self, block: &Block) -> Result<()> {
         let header = &block.header;
         let bits = CompactTarget::from_consensus(0x207f_ffff);

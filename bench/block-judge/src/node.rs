@@ -1,4 +1,4 @@
-//! A node of Bitcoin Core, asked through `bitcoin-cli`.
+//! A Bitcoin Core node, driven through `bitcoin-cli`.
 
 use std::convert::Infallible;
 use std::process::Command;
@@ -10,7 +10,7 @@ use bitcoin::consensus::encode;
 use bitcoin::{Block, Transaction};
 use serde_json::Value;
 
-/// The words of a command that lack only a method and its parameters.
+/// The command line, up to the RPC method and its parameters.
 #[derive(Clone, Debug)]
 pub struct Node(Vec<String>);
 
@@ -23,7 +23,7 @@ impl FromStr for Node {
 }
 
 impl Node {
-    /// Has a method called; the answer is without quotes if it is a text, and empty if it is null.
+    /// Calls a method. A string result is returned without quotes, and null as an empty string.
     fn call(&self, words: &[&str]) -> Result<String> {
         let (program, first) = self.0.split_first().context("--node is empty")?;
         let output = Command::new(program)
@@ -37,7 +37,7 @@ impl Node {
         Ok(String::from_utf8(output.stdout)?.trim().to_owned())
     }
 
-    /// As the node calls itself.
+    /// The version that the node reports.
     pub fn version(&self) -> Result<String> {
         let info: Value = serde_json::from_str(&self.call(&["getnetworkinfo"])?)?;
         let name = info["subversion"].as_str().context("it has no version")?;
@@ -58,7 +58,7 @@ impl Node {
         Ok(())
     }
 
-    /// What the node would have mined next, after it got these transactions.
+    /// Sends these transactions to the node, and returns its next block template.
     pub fn template(&self, transactions: &[Transaction]) -> Result<Value> {
         for transaction in transactions {
             self.call(&["sendrawtransaction", &encode::serialize_hex(transaction)])?;
@@ -71,7 +71,7 @@ impl Node {
         self.call(&["submitblock", &encode::serialize_hex(block)])
     }
 
-    /// Fails unless the node takes the block as its new tip.
+    /// Fails unless the node accepts the block as its new tip.
     pub fn submit(&self, block: &Block) -> Result<()> {
         let answer = self.answer(block)?;
         ensure!(answer.is_empty(), "the node answers {answer}");

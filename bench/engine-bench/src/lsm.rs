@@ -128,7 +128,7 @@ fn fjall_ingestions(dir: &Path) {
     );
 }
 
-/// Does space stay bounded, and how many tables does a read have to look through?
+/// Measures disk usage and the number of tables after many small ingestions.
 fn many_small_ingestions(db: &Database, keyspace: &Keyspace, dir: &Path) {
     let mut prng = Prng::from_seed(3);
     let measure = Measure::start();
@@ -185,7 +185,7 @@ fn redb_batches(dir: &Path, sorted: bool, durability: Durability) {
     println!("| redb point read, random ({found} found) | {rate:.0} /s |");
 }
 
-/// Measures all of it in `dir`.
+/// Runs all measurements in `dir`.
 pub(crate) fn run(dir: &Path) {
     println!(
         "\n| 10 checkpoints of 100 k of 1 M keys, 23 + 68 B | wall | CPU | CPU per key | on disk |"

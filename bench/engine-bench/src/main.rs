@@ -1,4 +1,4 @@
-//! Measures the storage engine and what it stands on.
+//! Benchmarks the storage engine, and disk engines on their own.
 //!
 //! `cargo run --release --manifest-path bench/Cargo.toml -p engine-bench -- [all|lsm|whole] [DIR]`
 #![expect(clippy::print_stdout, reason = "a benchmark prints its table")]

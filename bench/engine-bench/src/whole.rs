@@ -65,7 +65,7 @@ fn rate(count: u64, run: impl FnOnce()) -> Rate {
     }
 }
 
-/// Read-modify-write commands, on random keys of their own.
+/// Measures read-modify-write commands, on a separate set of random keys.
 fn other_commands(engine: &FjallEngine, prng: &mut Prng) {
     let count = 200_000;
     let mut measure = |name: &str, push: &dyn Fn(&mut Batch, &str)| {
@@ -140,7 +140,7 @@ fn read_some(engine: &FjallEngine, prng: &mut Prng, keys: u64, count: u64) -> u6
     bytes
 }
 
-/// Reads in pipelines of 16, as a client that doesn't wait sends them.
+/// Measures reads in pipelines of 16.
 fn pipelined_reads_per_second(engine: &FjallEngine, count: u64) -> Rate {
     let mut prng = Prng::from_seed(10);
     let keys: Vec<_> = (0..256 << 10).map(|_| key(prng.below(KEYS))).collect();
@@ -167,7 +167,7 @@ fn reads_per_second(engine: &FjallEngine, keys: u64, count: u64) -> Rate {
     })
 }
 
-/// Measures all of it in `dir`.
+/// Runs all measurements in `dir`.
 pub(crate) fn run(dir: &Path) {
     let _ = fs::remove_dir_all(dir);
     let mut prng = Prng::from_seed(4);
@@ -222,7 +222,7 @@ pub(crate) fn run(dir: &Path) {
     restart(dir, options, engine);
 }
 
-/// Closes the engine and opens it again, with all memory and with little.
+/// Reopens the engine, with a full and with a small memory budget.
 fn restart(dir: &Path, options: Options, engine: FjallEngine) {
     engine.persist().unwrap();
     let applied = engine.applied();

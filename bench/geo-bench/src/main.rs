@@ -1,7 +1,8 @@
-//! Load for the geo store: inside its process, through gRPC streams, and on three regions.
+//! Load generator for the geo store: in-process, through gRPC streams, and on three regions.
 //!
-//! Half of the operations read, half write; keys are drawn from 100,000 of 16 bytes, values have 64 bytes. `serve` is
-//! a region as `kontiki geo serve` runs it, so that server and load are processes of their own.
+//! Half of the operations read and half write. There are 100,000 keys of 16 bytes, and values have
+//! 64 bytes. `serve` runs a region as `kontiki geo serve` does, so that the server and the load are
+//! separate processes.
 
 mod many;
 
@@ -98,7 +99,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Numbers that are spread well enough over the keys (a multiplicative sequence).
+/// Maps a number to a key, with a multiplicative sequence that spreads well enough.
 fn key(number: u64) -> Bytes {
     let key = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
     format!("key:{:012}", key % KEYS).into()

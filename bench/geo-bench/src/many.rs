@@ -16,10 +16,10 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{BATCH, VALUE, WINDOW};
 
-/// Longer than it may take until all agree.
+/// The timeout for all regions to converge.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// A region in a process of its own.
+/// A region in a child process.
 struct Region {
     child: Child,
     port: u16,
@@ -47,7 +47,7 @@ impl Region {
         Client::new(Always::new(&format!("127.0.0.1:{}", self.port + 1)))
     }
 
-    /// The most memory that it ever had, in megabytes.
+    /// Its peak memory use, in megabytes.
     fn peak_mb(&self) -> Result<f64> {
         let id = self.child.id().context("it runs")?;
         let status = std::fs::read_to_string(format!("/proc/{id}/status"))?;
@@ -131,7 +131,7 @@ async fn write(client: Client, keys: u64) -> Result<()> {
     Ok(())
 }
 
-/// Reads a key every two milliseconds, and notes how long that takes.
+/// Reads a key every two milliseconds, and records the latencies.
 async fn read(client: Client, is_over: watch::Receiver<bool>) -> Result<Histogram<u64>> {
     let mut latencies = Histogram::new(3)?;
     while !*is_over.borrow() {

@@ -1,24 +1,23 @@
-//! A link between network namespaces with an exact rate, delay, queue and loss.
+//! A link emulator between network namespaces, with an exact rate, delay, queue and loss.
 //!
-//! Each end is a TUN device in a namespace of its own; this process carries the packets
-//! between them, in user space, so that any protocol can be measured and no kernel
-//! module is needed. Loss is drawn from a seed: the n-th packet of a direction is lost or
-//! not, whatever else happens. Needs root.
+//! Each end is a TUN device in its own namespace. This process forwards the packets between them in
+//! user space, so it works for any protocol and needs no kernel module. Loss is seeded: whether the
+//! n-th packet of a direction is lost depends on nothing else. Needs root.
 //!
 //! ```text
 //! link --rate 20mbit --delay 25ms --queue 125kB --loss 1% -- ip netns exec link-a ping 10.99.0.2
 //! ```
 //!
-//! There are two ends, or with `--region` any number of them in regions, each pair with
-//! delays and queues of its own:
+//! There are two ends, or with `--region` any number of them in regions. Each pair has its own
+//! delays and queues:
 //!
 //! ```text
 //! link --region eu=link-1,link-2 --region us=link-3 --round-trip eu:us=100ms
 //! ```
 //!
-//! With a command, the link exists while the command runs. Without one, it prints `ready`
-//! and stays until its input ends, or it is interrupted. At the end it says on stderr what
-//! went through.
+//! With a command, the link exists while the command runs. Without one, it prints `ready` and runs
+//! until its standard input closes or it is interrupted. On exit it prints traffic counts to
+//! stderr.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -191,7 +190,7 @@ fn tell(ends: &[End], paths: &[Path]) {
     }
 }
 
-/// Runs the command, or waits to be told to stop.
+/// Runs the command or, without one, waits for an interrupt or the end of standard input.
 async fn hold(command: &[String]) -> Result<ExitCode> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen to signals")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen to signals")?;

@@ -1,4 +1,4 @@
-//! Network namespaces, by way of `ip`, and TUN devices within them.
+//! Network namespaces, managed with `ip`, and their TUN devices.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -11,7 +11,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::tun::Tun;
 
-/// A network namespace, removed at the end if it was made here.
+/// A network namespace. It is removed on drop if this process created it.
 #[derive(Debug)]
 pub(crate) struct Namespace {
     name: String,
@@ -36,7 +36,7 @@ impl Namespace {
         Ok(namespace)
     }
 
-    /// Makes a TUN device within. It lives as long as what is returned.
+    /// Creates a TUN device in the namespace. It exists until the result is dropped.
     pub(crate) fn tun(&self, device: &str) -> Result<Tun> {
         // A thread is in a namespace by itself, and this one is not to be used for
         // anything else afterwards.
@@ -54,7 +54,7 @@ impl Namespace {
         })
     }
 
-    /// Gives a device its address and sets it up.
+    /// Assigns a device its address and brings it up.
     pub(crate) fn configure(&self, device: &str, address: Ipv4Addr, mtu: u16) -> Result<()> {
         let (address, mtu) = (format!("{address}/24"), mtu.to_string());
         self.ip(&["addr", "replace", &address, "dev", device])?;

@@ -11,33 +11,33 @@ use std::time::{Duration, Instant};
 
 use stdx::Prng;
 
-/// What one direction is like.
+/// The rate, delay, queue size and loss of one direction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
-    /// `None`: packets pass at once.
+    /// `None` for an unlimited rate.
     pub(crate) bits_per_second: Option<u64>,
     pub(crate) delay: Duration,
-    /// Bytes that may wait to pass; the packet that is passing counts.
+    /// The queue's capacity, including the packet that is being transmitted.
     pub(crate) queue_bytes: u64,
-    /// The share of packets that get lost.
+    /// The probability that a packet is lost.
     pub(crate) loss: f64,
 }
 
-/// What happened to packets of one direction.
+/// The packet statistics of one direction.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) carried: u64,
     pub(crate) carried_bytes: u64,
     pub(crate) lost: u64,
     pub(crate) dropped: u64,
-    /// Of the longest wait in the queue.
+    /// The longest queueing delay.
     pub(crate) wait_max: Duration,
-    /// Of the packet that came out latest after it was due.
+    /// The longest delay of a delivery past its due time.
     pub(crate) late_max: Duration,
 }
 
 impl Counts {
-    /// Adds what happened on another path.
+    /// Adds the statistics of another path.
     pub(crate) fn add(&mut self, other: Self) {
         self.carried += other.carried;
         self.carried_bytes += other.carried_bytes;
@@ -73,16 +73,16 @@ pub(crate) struct Pipe {
     shape: Shape,
     prng: Prng,
     packets: VecDeque<Packet>,
-    /// The first of `packets` that hasn't passed yet.
+    /// The index of the first of `packets` that is not fully transmitted.
     waiting_from: usize,
     waiting_bytes: u64,
     busy_until: Option<Instant>,
     counts: Counts,
-    /// Buffers of packets that came out, to be used again.
+    /// The buffers of delivered packets, for reuse.
     spare: Vec<Vec<u8>>,
 }
 
-/// Buffers that are kept.
+/// The maximum number of spare buffers.
 const SPARE_MAX: usize = 1_024;
 
 impl Pipe {
@@ -99,7 +99,7 @@ impl Pipe {
         }
     }
 
-    /// Takes a packet that enters the link.
+    /// Enqueues a packet.
     pub(crate) fn push(&mut self, now: Instant, bytes: &[u8]) {
         self.pass(now);
         let length = bytes.len() as u64;
@@ -126,7 +126,7 @@ impl Pipe {
         });
     }
 
-    /// Lets `deliver` have the packets that are due.
+    /// Passes the packets that are due to `deliver`.
     pub(crate) fn pop_due(&mut self, now: Instant, mut deliver: impl FnMut(&[u8])) {
         self.pass(now);
         while self.packets.front().is_some_and(|packet| packet.due <= now) {
@@ -157,7 +157,7 @@ impl Pipe {
         self.counts
     }
 
-    /// Moves packets out of the queue whose time at the rate is over.
+    /// Removes the packets whose transmission has finished from the queue.
     fn pass(&mut self, now: Instant) {
         while let Some(packet) = self.packets.get(self.waiting_from)
             && packet.passed_at <= now

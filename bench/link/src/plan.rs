@@ -39,7 +39,7 @@ impl FromStr for Region {
     }
 }
 
-/// How long it takes from one region to another and back.
+/// The round-trip time between two regions.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct RoundTrip {
     between: (String, String),
@@ -78,7 +78,7 @@ pub(crate) fn ends(regions: &[Region], first: Ipv4Addr) -> Result<Vec<End>> {
     Ok(ends)
 }
 
-/// How long one way takes between any two ends, by their positions.
+/// The one-way delay between any two ends, by their indexes.
 pub(crate) fn delays(
     regions: &[Region],
     round_trips: &[RoundTrip],

@@ -1,4 +1,4 @@
-//! The thread that carries packets between devices.
+//! The thread that forwards packets between devices.
 
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
@@ -11,21 +11,21 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use crate::pipe::Pipe;
 use crate::tun::Tun;
 
-/// The longest packet of IP.
+/// The maximum size of an IP packet.
 const PACKET_BYTES_MAX: usize = 1 << 16;
-/// Packets read from one device before others have their turn.
+/// The maximum number of packets read from one device before the next is polled.
 const READS_MAX: usize = 64;
 /// The relay's nice value: packets should not wait for a CPU.
 const PRIORITY: i32 = -15;
 
-/// A device and who is behind it.
+/// A device and its endpoint's address.
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(crate) tun: Tun,
     pub(crate) address: Ipv4Addr,
 }
 
-/// One direction between two ports, by their positions.
+/// One direction between two ports, by their indexes.
 #[derive(Debug)]
 pub(crate) struct Path {
     pub(crate) from: usize,
@@ -51,7 +51,7 @@ impl Relay {
         Ok(Self { stop, thread })
     }
 
-    /// Ends it; the paths know what they carried.
+    /// Stops the relay, and returns the paths with their statistics.
     pub(crate) fn stop(self) -> Result<Vec<Path>> {
         rustix::io::write(&self.stop, &1_u64.to_ne_bytes()).context("cannot stop the relay")?;
         self.thread
@@ -94,14 +94,14 @@ fn run(ports: &[Port], mut paths: Vec<Path>, stop: &OwnedFd) -> Result<Vec<Path>
     }
 }
 
-/// Where a packet of IPv4 wants to go.
+/// The destination address of an IPv4 packet.
 fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     let header = packet.first_chunk::<20>()?;
     let address = [header[16], header[17], header[18], header[19]];
     (header[0] >> 4 == 4).then(|| Ipv4Addr::from(address))
 }
 
-/// Waits for a packet or until `due`; whether to stop.
+/// Waits for a packet or until `due`. Returns true if the relay should stop.
 fn wait(ports: &[Port], stop: &OwnedFd, due: Option<Instant>) -> Result<bool> {
     let timeout = due.map(|due| {
         let span = due.saturating_duration_since(Instant::now());

@@ -22,7 +22,7 @@ struct InterfaceRequest {
     rest: [u8; 22],
 }
 
-/// A TUN device in the namespace of the thread that made it.
+/// A TUN device in the namespace of the thread that created it.
 #[derive(Debug)]
 pub(crate) struct Tun {
     file: File,

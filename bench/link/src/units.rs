@@ -40,7 +40,7 @@ fn scaled(text: &str, scales: &[(&str, f64)]) -> Option<f64> {
     (number.is_finite() && number >= 0.0).then_some(number * scale)
 }
 
-/// The nearest whole number, if it is one that is counted exactly.
+/// Rounds to the nearest integer; `None` if it is too large for an `f64` to represent exactly.
 fn whole(value: f64) -> Option<u64> {
     (value < 9e15).then(|| value.round() as u64)
 }

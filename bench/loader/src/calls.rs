@@ -73,7 +73,7 @@ impl Client {
         })
     }
 
-    /// Operations that one call stands for.
+    /// The number of operations in one call.
     pub fn weight(&self) -> u64 {
         if let Self::KontikiBatch(_) = self {
             BATCH

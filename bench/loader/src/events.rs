@@ -23,16 +23,16 @@ use crate::{Events, key, summary, value};
 /// How long a watch may take to catch up after the last write.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// When everything happens.
+/// The start and end of a run.
 #[derive(Clone, Copy, Debug)]
 struct Times {
     began: Instant,
-    /// From here on it counts.
+    /// The end of the warm-up.
     warm: Instant,
     end: Instant,
 }
 
-/// What writers did.
+/// The writers' statistics.
 struct Written {
     /// All writes, those of the warm-up included.
     all: u64,
@@ -86,10 +86,10 @@ async fn connect(endpoint: &str) -> Result<KvClient<Channel>> {
     Ok(KvClient::new(channel))
 }
 
-/// What the watch brought.
+/// The watch's statistics.
 struct Seen {
     all: u64,
-    /// Events that came while they counted.
+    /// Events that arrived between the warm-up and the end.
     in_time: u64,
     latency: Histogram<u64>,
     last: Instant,

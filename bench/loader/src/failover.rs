@@ -30,7 +30,7 @@ const ASK_PAUSE: Duration = Duration::from_millis(5);
 const AT_ONCE: Duration = Duration::from_millis(10);
 /// Reads within this time of the new leader's election show what it serves immediately.
 const NEW_LEADER_SPAN: Duration = Duration::from_secs(1);
-/// How long answers are waited for at the end.
+/// How long to wait for outstanding replies at the end.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
 const NO_LEADER: usize = usize::MAX;
 
@@ -58,12 +58,12 @@ pub struct Failover {
     after: f64,
 }
 
-/// What became of one operation.
+/// The outcome of one operation.
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
     write: bool,
     sent: Instant,
-    /// To which node.
+    /// The index of the node that it was sent to.
     to: usize,
     /// When it succeeded.
     done: Option<Instant>,
@@ -112,7 +112,7 @@ pub async fn run(args: Failover) -> Result<()> {
     Ok(())
 }
 
-/// Asks a node until it leads a newer term.
+/// Polls a node until it leads a newer term.
 async fn watch(node: usize, channel: Channel, old_term: u64, leader: Arc<AtomicUsize>) -> Found {
     let mut client = AdminClient::new(channel);
     loop {
@@ -127,7 +127,7 @@ async fn watch(node: usize, channel: Channel, old_term: u64, leader: Arc<AtomicU
     }
 }
 
-/// Sends what falls due, and collects the answers.
+/// Sends operations on schedule, and collects their outcomes.
 async fn load(
     args: Failover,
     channels: Vec<Channel>,

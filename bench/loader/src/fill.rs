@@ -12,7 +12,7 @@ use tonic::transport::Endpoint;
 use crate::calls::etcd;
 use crate::{Fill, System, key, random_value, summary, value};
 
-/// Commands that wait for their answer on one RESP connection.
+/// The pipeline depth of a RESP connection.
 const PIPELINE: u64 = 256;
 const CONNECTIONS: u64 = 8;
 /// etcd's own limit for one transaction.

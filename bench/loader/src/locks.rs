@@ -1,4 +1,4 @@
-//! One client takes a lock and frees it, again and again.
+//! One client repeatedly acquires and releases a lock.
 
 use std::time::{Duration, Instant};
 
@@ -41,7 +41,7 @@ impl Client {
         })
     }
 
-    /// Takes the lock and frees it.
+    /// Acquires and releases the lock.
     async fn turn(&mut self) -> Result<()> {
         match self {
             Self::Kontiki(client) => {

@@ -260,7 +260,7 @@ struct Locks {
     warmup: f64,
 }
 
-/// The key with this number: as redis-benchmark writes it.
+/// The key with this number, in redis-benchmark's format.
 fn key(number: u64) -> Vec<u8> {
     format!("key:{number:012}").into_bytes()
 }
@@ -283,7 +283,7 @@ fn random_value(bytes: usize, number: u64) -> Vec<u8> {
     value
 }
 
-/// What was done, and how long it took.
+/// Summarizes the operation counts, duration and latency of a run.
 fn summary(operations: u64, errors: u64, seconds: f64, latency: &Histogram<u64>) -> Value {
     let us = |quantile: f64| latency.value_at_quantile(quantile);
     json!({

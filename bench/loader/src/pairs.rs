@@ -10,7 +10,7 @@ use hdrhistogram::Histogram;
 
 use crate::{Pairs, key, summary, value};
 
-/// Pairs that are sent before their answers are read.
+/// The number of pairs that are sent before their replies are read.
 const PIPELINE: u64 = 1_000;
 
 pub fn run(args: &Pairs) -> Result<()> {
@@ -60,7 +60,7 @@ fn pipeline(numbers: std::ops::Range<u64>, keys: u64, value_bytes: usize) -> Vec
     request
 }
 
-/// Reads the answers to one pair.
+/// Reads the replies to one pair.
 fn check(answers: &mut BufReader<TcpStream>, value: &[u8]) -> Result<()> {
     let expected = format!("+OK\r\n${}\r\n", value.len());
     for expected in expected.split_inclusive('\n') {

@@ -11,7 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-/// The most clients of a shared stream. With more requests in flight, it ends.
+/// The maximum number of clients of a shared stream. More requests in flight would end it.
 const CLIENTS_MAX: usize = 4_096;
 
 /// A client's end of a stream. Each client has one request in flight.

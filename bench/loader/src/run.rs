@@ -13,24 +13,25 @@ use crate::session::Session;
 use crate::transactions::Triples;
 use crate::{Load, System, summary};
 
-/// Timers have ticks of a millisecond: waking up so late is no fault of the system's.
+/// Timers have millisecond ticks, so a wake-up this late is not counted against the server.
 pub const TIMER_SLACK: Duration = Duration::from_millis(2);
 
-/// Writes with a session and without take so many turns each: short ones, so that a checkpoint hits both alike.
+/// Writes with and without a session alternate for this many turns each. Turns are short, so that a
+/// checkpoint affects both alike.
 const TURNS: f64 = 20.0;
 
-/// What clients do, again and again.
+/// The operation that clients repeat.
 #[derive(Clone, Copy, Debug)]
 pub enum Work {
-    /// Write or read a random key. Of a hundred operations, so many are reads.
+    /// Write or read a random key, with this percentage of reads.
     Mix(u64),
-    /// Write a random key, by turns with a session and without.
+    /// Write a random key, alternately with and without a session.
     Sessions,
     /// Compare three keys and put them.
     Transactions,
 }
 
-/// What clients saw of one kind.
+/// The statistics of one kind of operation.
 struct Seen {
     operations: u64,
     errors: u64,
@@ -175,7 +176,7 @@ async fn one_client(
     }
 }
 
-/// xorshift64: keys need no better.
+/// xorshift64, which is random enough for choosing keys.
 pub struct Random(pub u64);
 
 impl Random {

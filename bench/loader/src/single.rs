@@ -1,8 +1,8 @@
 //! One client that reads a key over RESP, from each server in turn, on a schedule.
 //!
-//! It is a plain thread with one connection to each, so that what it measures is a server and the
-//! machine, not a crowd of tasks that wait for each other. Servers that are asked in turn find the
-//! same machine, whatever else it does.
+//! It is a plain thread with one connection to each server, so the latencies include no task
+//! scheduling in the client. Alternating between the servers exposes them to the same background
+//! load.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -37,7 +37,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Sends an inline command; the first line of the answer.
+    /// Sends an inline command, and returns the first line of the reply.
     fn ask(&mut self, command: &str) -> Result<String> {
         self.connection.get_mut().write_all(command.as_bytes())?;
         let mut line = String::new();

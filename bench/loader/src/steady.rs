@@ -47,7 +47,7 @@ struct Done {
     first_error: Option<String>,
 }
 
-/// One client: what it sends falls due evenly, and late answers count from then.
+/// Runs one client. Its writes are due at even intervals, and latency counts from then.
 async fn write(args: Steady, client: u64, began: Instant) -> Result<Done> {
     let stream = TcpStream::connect(&args.endpoint).await;
     let stream = stream.context(args.endpoint.clone())?;

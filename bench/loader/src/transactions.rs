@@ -1,4 +1,4 @@
-//! Transactions that change three keys if they are as the client left them.
+//! Transactions that write three keys if their versions are unchanged.
 
 use bytes::Bytes;
 use kontiki::compare::With;
@@ -10,10 +10,10 @@ use crate::calls::{Client, etcd};
 use crate::session::unique;
 use crate::value;
 
-/// So many triples belong to one client.
+/// The number of triples per client.
 const TRIPLES: usize = 100;
 
-/// Keys of one client, three by three.
+/// The keys of one client, in triples.
 #[derive(Debug)]
 pub struct Triples {
     prefix: String,
@@ -22,7 +22,7 @@ pub struct Triples {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Triple {
-    /// Other keys take the place of those whose version isn't known any more.
+    /// Part of the keys' names. Incremented to switch to new keys when their version is unknown.
     age: u32,
     /// How often the keys were written, which is their version.
     version: u64,
@@ -65,7 +65,7 @@ impl Triples {
 }
 
 impl Client {
-    /// Puts all keys if all have this version; whether they had.
+    /// Puts all keys if all have this version, and returns whether they did.
     async fn transact(
         &mut self,
         keys: &[Bytes],

@@ -1,4 +1,4 @@
-//! Many watches, each of a part of the keys.
+//! Many watches, each on a subset of the keys.
 
 use std::time::{Duration, Instant};
 

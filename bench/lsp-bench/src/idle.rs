@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::{Transport, over_lsp};
 
-/// Connections that are asked for at once.
+/// The number of concurrent connection attempts.
 const AT_ONCE: usize = 100;
 
 fn config(transport: Transport, connections: usize) -> Config {
@@ -61,7 +61,7 @@ pub(crate) async fn connect(
     Ok(())
 }
 
-/// Each client has a socket, and systems allow few open files unless they are asked.
+/// Raises the limit on open files, because each client has a socket.
 fn allow_sockets() -> Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let limit = Rlimit {

@@ -149,7 +149,7 @@ fn main() -> Result<()> {
     }
 }
 
-/// One thread a process: two processes have the two cores.
+/// One thread per process, so that the two processes fit on two cores.
 fn runtime() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

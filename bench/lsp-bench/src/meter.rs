@@ -11,7 +11,7 @@ pub(crate) const STAMP_BYTES: usize = 8;
 /// A minute, in microseconds.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
-/// The machine's monotonic clock: one for all processes.
+/// The machine's monotonic clock, which all processes share.
 pub(crate) fn monotonic() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     Duration::try_from(now).expect("the monotonic clock is not negative")
@@ -79,7 +79,7 @@ impl Meter {
         })
     }
 
-    /// Takes a message; whether the time is over.
+    /// Records a message. Returns true once the measurement is over.
     pub(crate) fn take(&mut self, message: &[u8]) -> Result<bool> {
         let now = monotonic();
         let stamp = message.first_chunk().copied().map(u64::from_le_bytes);
@@ -96,7 +96,7 @@ impl Meter {
         Ok(false)
     }
 
-    /// When to stop, if nothing more comes.
+    /// The time left to measure; `None` before the first message.
     pub(crate) fn left(&self) -> Option<Duration> {
         let first = self.first?;
         Some((first + self.span).saturating_sub(monotonic()))

@@ -1,4 +1,4 @@
-//! QUIC by quinn: one stream, messages back to back.
+//! QUIC with quinn: one stream, messages back to back.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
-//! Accounts for many players at once: copies of one, so that its password has to be hashed once.
+//! Creates many accounts as copies of one, so that the password is hashed only once.
 
 use anyhow::{Context as _, Result, ensure};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// Commands that are sent before their answers are read.
+/// The pipeline depth.
 const TOGETHER: usize = 500;
 
 /// The key of a player's account.

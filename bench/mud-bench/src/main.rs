@@ -1,6 +1,7 @@
-//! Load for the text game: many players, each with a telnet connection and one command a second.
+//! Load generator for the text game: many players, each with a telnet connection and one command a
+//! second.
 //!
-//! Each player logs in and walks to a random room; then reply latency is measured. A reply is
+//! Each player logs in and walks to its assigned room; then reply latency is measured. A reply is
 //! recognized by text that only it contains, so other players' output is not mistaken for it.
 
 mod accounts;
@@ -28,7 +29,7 @@ const LOGINS_MAX: usize = 64;
 
 const PASSWORD: &str = "secret1";
 
-/// An answer that takes longer doesn't come.
+/// The timeout for a reply.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 const NANOS: u64 = 1_000_000_000;
@@ -226,7 +227,7 @@ async fn play(
     Ok(())
 }
 
-/// Names are letters.
+/// Encodes a number as a name, since names may contain only letters.
 fn name(mut number: u64) -> String {
     let mut name = "bot".to_owned();
     for _ in 0..4 {
@@ -272,7 +273,7 @@ impl Player {
         Ok(player)
     }
 
-    /// Numbers that are random enough for this (xorshift).
+    /// A pseudo-random number below `below` (xorshift).
     fn draw(&mut self, below: u64) -> u64 {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
@@ -280,7 +281,7 @@ impl Player {
         (self.random >> 11) % below
     }
 
-    /// Walks to the player's own room: about five have the same.
+    /// Walks to the player's assigned room, which about five players share.
     async fn spread_out(&mut self) -> Result<()> {
         let (x, y) = (self.number % SIDE, self.number / SIDE % SIDE);
         let (across, down) = (x.abs_diff(SIDE / 2), y.abs_diff(SIDE / 2));
@@ -296,7 +297,7 @@ impl Player {
         Ok(())
     }
 
-    /// One command a second, at a moment of the second that is the player's own. How long each took, in nanoseconds.
+    /// Sends one command a second, at a per-player offset. Returns the latencies in nanoseconds.
     async fn measure(
         mut self,
         mut span: watch::Receiver<Option<(tokio::time::Instant, tokio::time::Instant)>>,
@@ -335,7 +336,7 @@ impl Player {
         self.ask_either(line, [answer]).await.map(drop)
     }
 
-    /// Which of some answers comes first.
+    /// Sends a line, and returns the index of the first of `answers` to arrive.
     async fn ask_either<const N: usize>(
         &mut self,
         line: &str,
@@ -353,7 +354,7 @@ impl Player {
         self.until_either([text]).await.map(drop)
     }
 
-    /// Reads until one of some texts has come, and forgets everything up to its end.
+    /// Reads until one of `texts` arrives, and discards the input up to its end.
     async fn until_either<const N: usize>(&mut self, texts: [&str; N]) -> Result<usize> {
         let longest = texts.iter().map(|text| text.len()).max().unwrap_or(0);
         let mut from = 0;

@@ -10,7 +10,7 @@ use crate::{Area, BLUE, ORANGE, label};
 
 pub const HEIGHT: u32 = 270;
 
-/// One line or two, each with its name, and what the axes are.
+/// One or two named lines, and the axis labels.
 #[derive(Debug, Deserialize)]
 pub struct Panel {
     title: String,

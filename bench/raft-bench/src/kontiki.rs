@@ -1,4 +1,4 @@
-//! Our core.
+//! Kontiki's `raft` core.
 
 use std::collections::VecDeque;
 use std::time::Duration;

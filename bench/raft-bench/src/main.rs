@@ -39,7 +39,7 @@ struct Args {
     bytes: usize,
 }
 
-/// A group of three whose leader takes proposals.
+/// A group of three whose leader accepts proposals.
 trait Group {
     /// Proposes at the leader.
     fn propose(&mut self, data: Bytes) -> Result<()>;
@@ -47,7 +47,7 @@ trait Group {
     fn step(&mut self, elapsed: Duration);
     /// Proposals that the leader has applied.
     fn applied(&self) -> u64;
-    /// Whether there is a leader that takes proposals.
+    /// Returns true if there is a leader that accepts proposals.
     fn is_ready(&self) -> bool;
     /// Proposals that every member has applied.
     fn applied_everywhere(&self) -> u64;

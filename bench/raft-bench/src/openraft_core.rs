@@ -25,7 +25,7 @@ use openraft::storage::{
 use openraft::{AnyError, BasicNode, Config, OptionalSend, Raft};
 
 openraft::declare_raft_types!(
-    /// What is replicated.
+    /// The type configuration: proposals are `Data`, and have no result.
     pub Types: D = Data, R = ()
 );
 
@@ -133,7 +133,7 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-/// Counts.
+/// A state machine that records only the last applied entry and the membership.
 #[derive(Clone, Debug, Default)]
 struct Machine {
     last: Option<LogIdOf<Types>>,
@@ -188,7 +188,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Where the members are found: set once all of them exist.
+/// The members, set once all of them exist.
 type Members = Arc<OnceLock<Vec<Node>>>;
 
 #[derive(Clone)]

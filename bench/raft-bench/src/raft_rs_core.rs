@@ -12,7 +12,7 @@ use raft_rs::{Config, RawNode, StateRole};
 use crate::Group;
 
 const MEMBERS: u64 = 3;
-/// What its documentation counts elections in.
+/// The tick interval of its documentation, the unit of its election timeout.
 const TICK: Duration = Duration::from_millis(100);
 
 struct Member {

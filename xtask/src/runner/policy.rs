@@ -15,7 +15,7 @@ const SERVERS: &[&str] = &[
     "lsp",
 ];
 
-/// Crates whose subject is the disk. All others keep their temporary files in memory.
+/// Crates whose tests need a real disk. All others keep their temporary files in memory.
 const STORAGE: &[&str] = &["backup", "engine", "files", "wal"];
 
 /// A test checks a safety property if a word of its name or of its modules starts with one of

@@ -1,8 +1,8 @@
-//! Checks on files as files: size, permission, and no traces of one person's machine.
+//! Checks file sizes and permissions, and that no file has machine-specific paths.
 
 use crate::tidy::{Report, Tree};
 
-/// A repository is for sources; data this large belongs elsewhere.
+/// The maximum file size. Larger data does not belong in the repository.
 const FILE_BYTES_MAX: u64 = 512 << 10;
 
 pub(crate) fn check_sizes(tree: &Tree, report: &mut Report) {
@@ -23,7 +23,7 @@ pub(crate) fn check_executables(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Paths outside the repository: they mean nothing on the reader's machine.
+/// Reports paths outside the repository, which do not exist on the reader's machine.
 pub(crate) fn check_places(tree: &Tree, report: &mut Report) {
     // Written in pieces, or this file would be a finding.
     let places =

@@ -1,8 +1,7 @@
 //! The architecture as a table: which crate may use which, directly.
 //!
-//! Arrows point down only, and every foreign dependency of every crate is decided here, so
-//! that a new one is a line in a review and never an accident. ARCHITECTURE.md gives the
-//! reasons.
+//! A crate may depend only on lower layers. Every external dependency is listed too, so that a new
+//! one shows up in review. ARCHITECTURE.md gives the reasons.
 
 mod table;
 

@@ -4,7 +4,7 @@ use crate::tidy::{Report, Tree};
 
 /// Keys that every member takes from the workspace.
 const INHERITED: &[&str] = &["version", "edition", "rust-version", "license", "publish"];
-/// The pure crates: what may be simulated must not read a clock.
+/// The pure crates, which run in simulations and so must not read a clock.
 pub(crate) const CORES: &[&str] = &[
     "geo-core",
     "geo-redis",

@@ -1,4 +1,4 @@
-//! Checks on documents: one title, links that lead somewhere, every crate on the map.
+//! Checks Markdown files: one title, no broken links, every crate in ARCHITECTURE.md.
 
 use std::collections::HashSet;
 use std::path::{Component, Path, PathBuf};
@@ -100,7 +100,7 @@ pub(crate) fn check_architecture(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Tables of scenarios name tests as `module::test`: each must be there.
+/// Every test that a scenario table names as `module::test` must exist.
 pub(crate) fn check_scenarios(tree: &Tree, report: &mut Report) {
     let tests: HashSet<&str> = tree
         .files

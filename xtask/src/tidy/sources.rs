@@ -1,14 +1,14 @@
-//! Checks on Rust sources: length, words, a first comment that says what the file is.
+//! Checks Rust sources: file length, banned words and module documentation.
 
 use crate::tidy::manifests::CORES;
 use crate::tidy::{Report, Source, Tree};
 
-/// A longer file holds more than one idea.
+/// A longer file should be split.
 const CODE_LINES_MAX: usize = 700;
 const TEST_LINES_MAX: usize = 1000;
 /// Files that may be longer, each with its reason.
 const LONG: &[(&str, &str)] = &[];
-/// Shells whose every file must say what it is, as the cores must.
+/// Shells in which every file needs module documentation, as in the cores.
 const DOCUMENTED: &[&str] = &[
     "cli",
     "cli-base",
@@ -35,7 +35,7 @@ const DOCUMENTED: &[&str] = &[
     "wal",
 ];
 
-/// Words that never land, and what to do about them. In pieces, so that this file passes.
+/// Banned words, each with advice. They are split, so that this file passes the check.
 fn banned() -> [(String, &'static str); 6] {
     [
         (["FIX", "ME"].concat(), "mend it, or write an issue"),
@@ -104,7 +104,7 @@ pub(crate) fn check_words(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Every source file of a listed crate starts by saying what it is for.
+/// Every source file of a listed crate starts with module documentation.
 pub(crate) fn check_module_docs(tree: &Tree, report: &mut Report) {
     for file in rust(tree).filter(|file| !is_test(&file.path)) {
         let is_listed = |name| CORES.contains(&name) || DOCUMENTED.contains(&name);
