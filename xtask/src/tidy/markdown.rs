@@ -53,19 +53,30 @@ fn check_link(tree: &Tree, path: &str, line: usize, target: &str, report: &mut R
     if target.contains("utm_") {
         report.add(path, line, "a link with tracking parameters: cut them");
     }
-    let file = target.split('#').next().unwrap_or(target);
-    if file.is_empty() || target.contains("://") || target.starts_with("mailto:") {
+    if target.contains("://") || target.starts_with("mailto:") {
         return;
     }
+    let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
     let base = Path::new(path).parent().unwrap_or_else(|| Path::new(""));
-    let resolved = normal(&base.join(file));
-    let found = tree
-        .files
-        .iter()
-        .any(|f| Path::new(&f.path).starts_with(&resolved));
-    if !found {
+    let resolved = match file {
+        "" => PathBuf::from(path),
+        file => normal(&base.join(file)),
+    };
+    let mut files = tree.files.iter();
+    let found = files.find(|f| Path::new(&f.path).starts_with(&resolved));
+    if !found.is_some_and(|f| anchor.is_empty() || !f.is("md") || has_anchor(f.text(), anchor)) {
         report.add(path, line, format!("the link to `{target}` leads nowhere"));
     }
+}
+
+/// Whether a heading has this anchor: its text in lowercase, without punctuation, and with hyphens
+/// for spaces.
+fn has_anchor(text: &str, anchor: &str) -> bool {
+    prose_lines(text).into_iter().any(|(_, line)| {
+        let heading = line.trim_start_matches('#').trim().to_lowercase();
+        let kept = heading.matches(|it: char| it.is_alphanumeric() || " -_".contains(it));
+        line.starts_with('#') && kept.collect::<String>().replace(' ', "-") == anchor
+    })
 }
 
 /// The path without `.` and `..`.
@@ -162,10 +173,14 @@ mod tests {
     fn relative_links_lead_somewhere() {
         let text =
             "# A\n[b](../b.md#part) [c](c/) [web](https://example.org) [here](#a) [no](no.md)";
-        let files = [("docs/a.md", text), ("b.md", "# B"), ("docs/c/d.txt", "")];
+        let other = "# B\n## Part\n## A leader's `--flag`\n[x](#a-leaders---flag) [y](docs/a.md#part)";
+        let files = [("docs/a.md", text), ("b.md", other), ("docs/c/d.txt", "")];
         assert_eq!(
             run(check, &files),
-            ["docs/a.md:2: the link to `no.md` leads nowhere"]
+            [
+                "docs/a.md:2: the link to `no.md` leads nowhere",
+                "b.md:4: the link to `docs/a.md#part` leads nowhere"
+            ]
         );
     }
 
