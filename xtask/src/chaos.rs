@@ -74,7 +74,7 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     let alone = sh::have("unshare", &[&NAMESPACES[..], &["true"]].concat());
     if !alone {
         println!(
-            "no namespaces, which need root and `unshare`: all nodes share a network, a disk and a clock, which stay whole"
+            "no namespaces, which need root and `unshare`: all nodes share a network, a disk and a clock, without faults"
         );
     }
     let seconds = format!("{:.0}", args.minutes * 60.0);
