@@ -173,7 +173,8 @@ mod tests {
     fn relative_links_lead_somewhere() {
         let text =
             "# A\n[b](../b.md#part) [c](c/) [web](https://example.org) [here](#a) [no](no.md)";
-        let other = "# B\n## Part\n## A leader's `--flag`\n[x](#a-leaders---flag) [y](docs/a.md#part)";
+        let other =
+            "# B\n## Part\n## A leader's `--flag`\n[x](#a-leaders---flag) [y](docs/a.md#part)";
         let files = [("docs/a.md", text), ("b.md", other), ("docs/c/d.txt", "")];
         assert_eq!(
             run(check, &files),

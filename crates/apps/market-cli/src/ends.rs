@@ -521,10 +521,7 @@ fn kept_uuid(address: &str) -> Result<String> {
     let uuid = uuid(bytes);
     write_secret(&path, &uuid).with_context(|| {
         let message = format!("cannot save the seller's uuid in {}", path.display());
-        Hint::new(
-            message,
-            "run it in a writable directory, or pass --uuid",
-        )
+        Hint::new(message, "run it in a writable directory, or pass --uuid")
     })?;
     Ok(uuid)
 }

@@ -130,9 +130,7 @@ pub enum ServeError {
     #[error(transparent)]
     Integration(#[from] IntegrationError),
     /// The store has records of a later version.
-    #[error(
-        "the stored market has unsupported format version {0}: use a newer version of kontiki"
-    )]
+    #[error("the stored market has unsupported format version {0}: use a newer version of kontiki")]
     Version(Box<str>),
     /// The gRPC reflection descriptors are invalid: a build error.
     #[error("cannot build the gRPC reflection service")]

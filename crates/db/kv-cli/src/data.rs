@@ -235,7 +235,10 @@ pub(crate) async fn cas(args: CasArgs) -> Result<ExitCode> {
     let (client, value) = (args.client.connect()?, value_bytes(args.value)?);
     let swap = client.compare_and_set(args.key.clone(), expected, value);
     if let Swap::Refused(_) = committed(swap.await)? {
-        eprintln!("{:?} does not match the condition: nothing was stored", args.key);
+        eprintln!(
+            "{:?} does not match the condition: nothing was stored",
+            args.key
+        );
         return Ok(ExitCode::from(NO));
     }
     Ok(ExitCode::SUCCESS)

@@ -71,9 +71,7 @@ pub(crate) async fn run(args: MemberArgs) -> Result<ExitCode> {
         }
         Change::Remove { id, client } => {
             committed(client.connect()?.remove_member(id).await)?;
-            println!(
-                "node {id} is no longer a member; it may rejoin with an empty data directory"
-            );
+            println!("node {id} is no longer a member; it may rejoin with an empty data directory");
         }
         Change::Replace(args) => replace::run(args).await?,
         Change::Transfer { id, client } => {

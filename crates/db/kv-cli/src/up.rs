@@ -219,7 +219,9 @@ impl Cluster {
         let rest = if alive > total / 2 {
             "the others keep serving; start the cluster again to bring it back".to_owned()
         } else {
-            format!("{alive} of {total} nodes are not a majority: nothing is served until a restart")
+            format!(
+                "{alive} of {total} nodes are not a majority: nothing is served until a restart"
+            )
         };
         eprintln!("node {} has exited: {how}; {rest}", node + 1);
     }

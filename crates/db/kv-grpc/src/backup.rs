@@ -73,7 +73,8 @@ impl Backups {
         }
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| {
-            let text = format!("this node is already sending {BACKUPS_MAX} backups: try another node");
+            let text =
+                format!("this node is already sending {BACKUPS_MAX} backups: try another node");
             failed(Code::ResourceExhausted, text, "OVERLOADED")
         })?;
         if !request.stale {

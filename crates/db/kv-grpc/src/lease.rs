@@ -47,7 +47,8 @@ pub(super) fn from_wire(policy: pb::LeasePolicy) -> Result<LeasePolicy, Status> 
 /// The zones that hold read leases, if the request is for the policy `everywhere`.
 pub(super) fn zones_from_wire(request: &pb::SetLeaseRequest) -> Result<Option<Vec<Zone>>, Status> {
     if request.policy.unwrap_or_default().mode() != pb::LeaseMode::Everywhere {
-        let refused = || Status::invalid_argument("zones apply only to the lease policy `everywhere`");
+        let refused =
+            || Status::invalid_argument("zones apply only to the lease policy `everywhere`");
         return request.zones.is_empty().then_some(None).ok_or_else(refused);
     }
     let zones: Result<_, ZoneError> = request.zones.iter().map(|name| name.parse()).collect();

@@ -47,12 +47,14 @@ pub(super) fn encode_plain(request: &pb::TxnRequest, batch: &mut Batch) -> Resul
         let mut commands = Batch::new();
         for (at, operation) in list.iter().enumerate() {
             let encoded = match &operation.operation {
-                Some(Operation::Txn(_)) => Err(Status::invalid_argument(
-                    "transactions cannot be nested",
-                )),
-                Some(operation) if !operations::terms(operation).is_none() => Err(
-                    Status::invalid_argument("`once` and `fence` are allowed only on the transaction itself"),
-                ),
+                Some(Operation::Txn(_)) => {
+                    Err(Status::invalid_argument("transactions cannot be nested"))
+                }
+                Some(operation) if !operations::terms(operation).is_none() => {
+                    Err(Status::invalid_argument(
+                        "`once` and `fence` are allowed only on the transaction itself",
+                    ))
+                }
                 Some(operation) => operations::encode(operation, &mut commands),
                 None => Err(Status::invalid_argument("it is empty")),
             };

@@ -236,10 +236,7 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
     let node = node
         .parse()
         .map_err(|_| malformed(3, "expected a number"))?;
-    let voters = value(
-        "voters",
-        "expected `voters` and comma-separated numbers",
-    )?;
+    let voters = value("voters", "expected `voters` and comma-separated numbers")?;
     let voters = voters.split(',').filter(|voter| !voter.is_empty());
     let voters: Result<Vec<_>, _> = voters.map(|voter| voter.parse().map(NodeId::new)).collect();
     let voters = voters.map_err(|_| malformed(4, "expected numbers"))?;

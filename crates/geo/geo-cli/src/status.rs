@@ -194,7 +194,11 @@ fn write_notices(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
         )?;
     }
     if status.set_aside > 0 {
-        writeln!(out, "{} malformed packets were quarantined", status.set_aside)?;
+        writeln!(
+            out,
+            "{} malformed packets were quarantined",
+            status.set_aside
+        )?;
     }
     Ok(())
 }

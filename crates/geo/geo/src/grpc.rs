@@ -168,7 +168,10 @@ fn owned(bytes: &Bytes) -> Bytes {
 /// Checks the length of a key or name.
 fn short(key: Bytes) -> Result<Bytes, Status> {
     if key.len() > KEY_BYTES_MAX {
-        let text = format!("a key must have at most {KEY_BYTES_MAX} bytes, not {}", key.len());
+        let text = format!(
+            "a key must have at most {KEY_BYTES_MAX} bytes, not {}",
+            key.len()
+        );
         return Err(Status::invalid_argument(text));
     }
     Ok(key)

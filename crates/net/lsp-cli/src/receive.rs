@@ -207,8 +207,8 @@ async fn receive_file(
 }
 
 fn header(first: &Bytes) -> Result<Header> {
-    let header: Header = serde_json::from_slice(first)
-        .context("the peer is not `kontiki lsp send` with a file")?;
+    let header: Header =
+        serde_json::from_slice(first).context("the peer is not `kontiki lsp send` with a file")?;
     ensure!(
         header.kontiki_file == 1,
         "unsupported file transfer version {}: expected 1",

@@ -56,7 +56,11 @@ const EXPECTED: [(&str, &str, &str); 15] = [
         "exactly-once execution: increment",
         "takes over the slots",
     ),
-    ("straggler", "did not finish within 12 s", "a speculative copy"),
+    (
+        "straggler",
+        "did not finish within 12 s",
+        "a speculative copy",
+    ),
     (
         "zombie-delete",
         "x was deleted, but region 1 returns it",

@@ -101,7 +101,10 @@ impl Browser {
                 }
                 None if line.is_empty() => break,
                 None => {
-                    let status = line.split(' ').nth(1).context("malformed HTTP status line")?;
+                    let status = line
+                        .split(' ')
+                        .nth(1)
+                        .context("malformed HTTP status line")?;
                     page.status = status.parse()?;
                 }
                 Some(_) => {}

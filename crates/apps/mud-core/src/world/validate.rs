@@ -107,7 +107,9 @@ impl Validator<'_> {
             let at = format!("folk `{}`", folk.id);
             rooms.resolve(&at, folk.rooms())?;
             if folk.route.is_empty() != (folk.move_minutes == 0) {
-                return Err(format!("{at}: `route` and `move_minutes` must be given together"));
+                return Err(format!(
+                    "{at}: `route` and `move_minutes` must be given together"
+                ));
             }
             minutes(&at, "move_minutes", folk.move_minutes)?;
         }

@@ -166,8 +166,7 @@ impl Reading<'_> {
                     parse_metadata(&metadata).ok_or_else(|| CorruptError {
                         file: self.disk.path(&metadata_name(self.id)),
                         offset: 0,
-                        expected: "the group's term, vote and base, with a valid checksum"
-                            .into(),
+                        expected: "the group's term, vote and base, with a valid checksum".into(),
                         found: shown(&metadata),
                     })?;
                 let found = Metadata {

@@ -206,9 +206,8 @@ pub(super) fn aside(
         let all_differ = !seen.is_empty() && seen.windows(2).all(|pair| pair[0] < pair[1]);
         if is_index_unnamed || is_text || all_differ {
             aside.push(0);
-            notes.push(
-                "has row names or numbers in its first column, which is left out".to_owned(),
-            );
+            notes
+                .push("has row names or numbers in its first column, which is left out".to_owned());
         }
     }
     let is_unnamed = |at: usize| columns.names.get(at).is_none_or(String::is_empty);

@@ -106,7 +106,8 @@ pub(super) fn no_parquet(location: &str) -> InputError {
 pub(super) fn no_objects(location: &str) -> InputError {
     InputError::Unsupported {
         location: location.to_owned(),
-        reason: "this build does not read object stores: it was built without the feature `objects`"
-            .to_owned(),
+        reason:
+            "this build does not read object stores: it was built without the feature `objects`"
+                .to_owned(),
     }
 }

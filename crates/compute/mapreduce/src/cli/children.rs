@@ -110,9 +110,7 @@ pub(crate) async fn coordinator(
     let start = move || {
         let mut command = command(&program, &again)?;
         command.stdout(Stdio::null());
-        command
-            .spawn()
-            .context("cannot restart the coordinator")
+        command.spawn().context("cannot restart the coordinator")
     };
     let errors_max = limits::COORDINATOR_ERRORS_MAX;
     let supervised = keep("the coordinator".to_owned(), child, errors_max, start);

@@ -36,10 +36,7 @@ pub(crate) fn plan(
     }
     // What the job's code says first: nothing is touched for a job that doesn't exist.
     let function = request.function.resolve(registry);
-    function.context(format!(
-        "cannot run the job `{}`",
-        request.function.label()
-    ))?;
+    function.context(format!("cannot run the job `{}`", request.function.label()))?;
     let splits = find_inputs(&request)?;
     refuse_own_output(&*storage, &splits)?;
     let (partitions, cancel) = (request.reduces.max(1), Cancel::new());

@@ -143,7 +143,9 @@ impl Coordinator for Service {
     ) -> Result<Response<SubmitReply>, Status> {
         let request = request.into_inner();
         if ![limits::FORMAT, limits::FORMAT_SETTINGS].contains(&request.format) {
-            return Err(Status::invalid_argument("unknown format: run the same version"));
+            return Err(Status::invalid_argument(
+                "unknown format: run the same version",
+            ));
         }
         let job: JobRequest =
             decode(&request.request).map_err(|e| Status::invalid_argument(e.line()))?;

@@ -57,10 +57,7 @@ fn the_next_run_takes_over_what_a_killed_one_left() {
     let next = lab.run("words", &["--workers", "1"]);
     succeeded(&next);
     let said = String::from_utf8_lossy(&next.stderr);
-    assert!(
-        said.contains("note: removed the leftover files"),
-        "{said}"
-    );
+    assert!(said.contains("note: removed the leftover files"), "{said}");
     assert_eq!(lab.lines(), lab.expected_words());
     assert_eq!(
         count(&lab.output().join("_kontiki")),

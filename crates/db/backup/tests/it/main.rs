@@ -110,7 +110,10 @@ fn every_flipped_bit_and_every_cut_is_found() {
     }
     let longer = [&file[..], b"x"].concat();
     let error = read(&longer).unwrap_err().to_string();
-    assert!(error.contains("trailing data after the end block"), "{error}");
+    assert!(
+        error.contains("trailing data after the end block"),
+        "{error}"
+    );
 }
 
 /// The same for one of several blocks, whose order counts, too.

@@ -61,7 +61,8 @@ impl<H: Host> Group<H> {
                 return;
             }
             TransferOutcome::TimedOut => AdminError::Refused {
-                reason: "the other node did not take over in time; this node remains the leader".into(),
+                reason: "the other node did not take over in time; this node remains the leader"
+                    .into(),
             },
             TransferOutcome::TargetRemoved => AdminError::Refused {
                 reason: "the other node is no longer a voter".into(),

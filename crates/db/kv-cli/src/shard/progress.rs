@@ -162,7 +162,10 @@ impl Display {
         if self.moved.0 != (all.slots, all.bytes) {
             self.moved = ((all.slots, all.bytes), Instant::now());
         } else if all.slots_left > 0 && self.moved.1.elapsed() >= STALLED {
-            words.push("stalled: see `kontiki status`; `kontiki shard stay` cancels the migration".to_owned());
+            words.push(
+                "stalled: see `kontiki status`; `kontiki shard stay` cancels the migration"
+                    .to_owned(),
+            );
         }
         let words = words.join("; ");
         match &mut self.place {

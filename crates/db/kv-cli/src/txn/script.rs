@@ -184,8 +184,9 @@ fn word<'a>(text: &'a str, ends: &[char]) -> Result<(Option<Vec<u8>>, &'a str), 
                             b'x' => {
                                 let digits = text.get(at + 1..at + 3).unwrap_or("");
                                 bytes.nth(1);
-                                u8::from_str_radix(digits, 16)
-                                    .map_err(|_| format!("\\x{digits} is not a valid byte escape"))?
+                                u8::from_str_radix(digits, 16).map_err(|_| {
+                                    format!("\\x{digits} is not a valid byte escape")
+                                })?
                             }
                             other => other,
                         });

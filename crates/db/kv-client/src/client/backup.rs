@@ -110,7 +110,9 @@ impl Backup {
         match timeout(SILENCE_MAX, self.pieces.message()).await {
             Ok(Ok(piece)) => Ok(piece.map(|piece| piece.data)),
             Ok(Err(status)) => Err(Failed::new(&status)),
-            Err(_) => Err(Failed::new(&Status::unavailable("the node stopped responding"))),
+            Err(_) => Err(Failed::new(&Status::unavailable(
+                "the node stopped responding",
+            ))),
         }
     }
 }

@@ -10,16 +10,12 @@ const SIGN_IN: Flags = CONNECTION
     .with(Flags::NO_AUTH);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::local("ping", -1).flags(Flags::FAST).docs(
-        "connection",
-        "1.0.0",
-        "Tests the connection.",
-    ),
-    Spec::local("echo", 2).flags(Flags::FAST).docs(
-        "connection",
-        "1.0.0",
-        "Returns its argument.",
-    ),
+    Spec::local("ping", -1)
+        .flags(Flags::FAST)
+        .docs("connection", "1.0.0", "Tests the connection."),
+    Spec::local("echo", 2)
+        .flags(Flags::FAST)
+        .docs("connection", "1.0.0", "Returns its argument."),
     Spec::local("quit", -1)
         .flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE))
         .docs("connection", "1.0.0", "Closes the connection."),
@@ -33,18 +29,10 @@ pub(crate) const SPECS: &[Spec] = &[
     ),
     Spec::control("auth", -2, Control::Auth)
         .flags(SIGN_IN)
-        .docs(
-            "connection",
-            "1.0.0",
-            "Authenticates the connection.",
-        ),
+        .docs("connection", "1.0.0", "Authenticates the connection."),
     Spec::control("hello", -1, Control::Hello)
         .flags(SIGN_IN)
-        .docs(
-            "connection",
-            "6.0.0",
-            "Negotiates the protocol version.",
-        ),
+        .docs("connection", "6.0.0", "Negotiates the protocol version."),
 ];
 
 const QUIET: Flags = Flags::NOSCRIPT;
@@ -77,11 +65,7 @@ const CLIENT: &[Spec] = &[
     ),
     Spec::local("client|list", -2)
         .flags(QUIET.with(Flags::ADMIN))
-        .docs(
-            "connection",
-            "2.4.0",
-            "Information about all connections.",
-        ),
+        .docs("connection", "2.4.0", "Information about all connections."),
     Spec::local("client|kill", -3)
         .flags(QUIET.with(Flags::ADMIN))
         .docs("connection", "2.4.0", "Ends connections."),

@@ -40,7 +40,11 @@ fn freq(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
 }
 
 const OBJECT: &[Spec] = &[
-    call!("object|encoding").docs("generic", "2.2.3", "The encoding that Redis would use for the value."),
+    call!("object|encoding").docs(
+        "generic",
+        "2.2.3",
+        "The encoding that Redis would use for the value.",
+    ),
     Spec::read("object|refcount", 3, meta, refcount)
         .keys(Keys::SECOND)
         .docs("generic", "2.2.3", "How many keys share the value: one."),

@@ -320,19 +320,11 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::write("getset", 3, getset)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(Keys::ONE)
-        .docs(
-            "string",
-            "1.0.0",
-            "Stores a value and returns the old one.",
-        ),
+        .docs("string", "1.0.0", "Stores a value and returns the old one."),
     Spec::write("getdel", 2, getdel)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
-        .docs(
-            "string",
-            "6.2.0",
-            "Returns the value and deletes the key.",
-        ),
+        .docs("string", "6.2.0", "Returns the value and deletes the key."),
     Spec::write("delex", -2, delex)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
@@ -370,11 +362,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .growth(Growth::Replaces)
         .flags(Flags::DENYOOM)
         .keys(Keys::PAIRS)
-        .docs(
-            "string",
-            "1.0.1",
-            "Stores several values atomically.",
-        ),
+        .docs("string", "1.0.1", "Stores several values atomically."),
     call!("msetex").since_level_5().docs(
         "string",
         "8.4.0",

@@ -51,7 +51,10 @@ impl fmt::Display for Disruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WallSet { by } => write!(f, "the wall clock was stepped by {by:?}"),
-            Self::Leapt { by } => write!(f, "the clock jumped by {by:?}, or the machine was suspended"),
+            Self::Leapt { by } => write!(
+                f,
+                "the clock jumped by {by:?}, or the machine was suspended"
+            ),
             Self::WrongRate { ppm } => write!(
                 f,
                 "the clock is slewed at {ppm} ppm, which exceeds the drift that leases tolerate"

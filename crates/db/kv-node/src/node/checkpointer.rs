@@ -166,7 +166,9 @@ impl CheckpointThread {
                 let replicas = self.shared.replicas.all();
                 for replica in replicas.iter().filter(|it| finish && is_worth_saving(it)) {
                     if !self.persist(replica, |_| Spares::Keep)? {
-                        tracing::warn!("the final checkpoint failed; changes will be replayed from the log");
+                        tracing::warn!(
+                            "the final checkpoint failed; changes will be replayed from the log"
+                        );
                     }
                 }
                 return Ok(());

@@ -191,9 +191,14 @@ impl Host for Shell {
             Notice::FullDisk { to } => {
                 tracing::warn!("{own} transfers leadership to {to}, because its own disk is full");
             }
-            Notice::CutOff { to } => tracing::info!("{own} is partitioned: transferring the leadership of {} to {to}", self.replica.group),
+            Notice::CutOff { to } => tracing::info!(
+                "{own} is partitioned: transferring the leadership of {} to {to}",
+                self.replica.group
+            ),
             Notice::BetterZone { to, result } => match result {
-                Ok(()) => tracing::info!("transferring leadership to {to}, which is in a more preferred zone"),
+                Ok(()) => tracing::info!(
+                    "transferring leadership to {to}, which is in a more preferred zone"
+                ),
                 Err(error) => tracing::debug!("could not transfer leadership to {to}: {error}"),
             },
         }

@@ -62,7 +62,9 @@ impl ReplicaHandle {
     /// Resyncs a lost group, retrying indefinitely.
     pub(crate) async fn renew(self, group: GroupId) {
         let own = self.node().identity.node;
-        tracing::warn!("{own} can't read its replica of {group}, and will resync it from its peers");
+        tracing::warn!(
+            "{own} can't read its replica of {group}, and will resync it from its peers"
+        );
         let mut is_told = false;
         loop {
             match self.renew_once(group, &mut is_told).await {

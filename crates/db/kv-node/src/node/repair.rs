@@ -147,7 +147,10 @@ pub(crate) fn put_aside(
     let kept = open_engine(config, &data.join("engine"), group);
     let base = kept.map(|engine| base_of(&*engine));
     if let Err(error) = &base {
-        tracing::warn!("the storage engine is unreadable; resyncing from a peer snapshot: {}", describe(error));
+        tracing::warn!(
+            "the storage engine is unreadable; resyncing from a peer snapshot: {}",
+            describe(error)
+        );
         move_to(&data.join("engine"), &aside.join("engine")).map_err(failed)?;
     }
     move_to(&data.join("wal"), &aside.join("wal")).map_err(failed)?;

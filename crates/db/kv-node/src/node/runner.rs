@@ -149,7 +149,9 @@ impl Runner {
             let runner = Arc::clone(&self);
             let ended = spawn_blocking(move || runner.end_in_order(running));
             if timeout(limit, ended).await.is_err() {
-                tracing::warn!("the shutdown timed out; changes since the last checkpoint will be replayed from the log");
+                tracing::warn!(
+                    "the shutdown timed out; changes since the last checkpoint will be replayed from the log"
+                );
             }
         }
         self.home.node.stopped.send_replace(true);

@@ -54,9 +54,7 @@ pub(crate) async fn declare_home(handle: ReplicaHandle, zone: Zone) {
             _ => None,
         };
         if let Some(reason) = refused.filter(|_| !told) {
-            tracing::warn!(
-                "cannot register {own} in zone {zone}: {reason}; trying again"
-            );
+            tracing::warn!("cannot register {own} in zone {zone}: {reason}; trying again");
             told = true;
         }
         sleep(JOIN_PAUSE).await;

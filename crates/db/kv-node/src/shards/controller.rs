@@ -83,7 +83,8 @@ async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
         founded.map_err(|error| describe(&error))?;
     }
     let charter = charter().and_then(|record| Charter::parse(&record.value));
-    let charter = charter.ok_or("cannot decode its list of founding members: use a newer release")?;
+    let charter =
+        charter.ok_or("cannot decode its list of founding members: use a newer release")?;
     let own = home.node().identity;
     let voters = charter.first_members(own.node, own.store);
     let hosted = home.host(CONTROLLER, voters).await;

@@ -125,7 +125,9 @@ fn announce(present: &Configuration, next: &Configuration) {
     for (id, group) in &next.groups {
         match (takes_part(present, id), group.takes_part) {
             (false, true) => tracing::info!("autoscaling adds {id} on {:?}", group.nodes),
-            (true, false) => tracing::info!("autoscaling removes {id}: the other groups have spare capacity"),
+            (true, false) => {
+                tracing::info!("autoscaling removes {id}: the other groups have spare capacity")
+            }
             _ => {}
         }
     }

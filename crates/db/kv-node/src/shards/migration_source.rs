@@ -120,7 +120,9 @@ impl Leader for MigrationSource<'_> {
                 tracing::info!("slots {slots} stay in {from} for now: {}", describe(error));
             }
             Outcome::Stayed(None) => tracing::info!("slots {slots} stay in {from} for now"),
-            Outcome::Open => tracing::info!("the outcome of migrating slots {slots} to {to} is not known yet"),
+            Outcome::Open => {
+                tracing::info!("the outcome of migrating slots {slots} to {to} is not known yet")
+            }
         }
         Ok(outcome)
     }

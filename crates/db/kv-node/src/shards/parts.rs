@@ -43,7 +43,9 @@ impl Coordinator for Across<'_> {
         let handle = self.0.clone();
         self.0.transport.spawn(async move {
             if ask_slot(&Across(&handle), slot, &commands).await.is_none() {
-                tracing::debug!("could not notify slot {slot} that a cross-shard transaction has finished");
+                tracing::debug!(
+                    "could not notify slot {slot} that a cross-shard transaction has finished"
+                );
             }
         });
     }
@@ -143,7 +145,10 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
 async fn end(handle: ReplicaHandle, part: HeldPart) -> Box<[u8]> {
     let group = handle.replica.group;
     if let Err(error) = end_part(&Across(&handle), group, &part).await {
-        tracing::debug!("{group} could not resolve a prepared transaction; its keys stay locked: {}", describe(&error));
+        tracing::debug!(
+            "{group} could not resolve a prepared transaction; its keys stay locked: {}",
+            describe(&error)
+        );
     }
     part.id
 }

@@ -174,7 +174,11 @@ fn a_group_goes_to_other_nodes_and_serves_meanwhile() {
     for (id, ids, text) in [
         (2, &[3][..], "group 2 is on the nodes 3 already"),
         (2, &[], "a group needs at least one node"),
-        (3, &[1], "group 3 does not exist, or has left: see `kontiki shard query`"),
+        (
+            3,
+            &[1],
+            "group 3 does not exist, or has left: see `kontiki shard query`",
+        ),
         (
             1,
             &[1],

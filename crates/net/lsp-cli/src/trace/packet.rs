@@ -117,7 +117,10 @@ impl Seen {
             } else {
                 ""
             };
-            return format!("  attempt {}, {after} ms after the last{useless}", sent.times);
+            return format!(
+                "  attempt {}, {after} ms after the last{useless}",
+                sent.times
+            );
         }
         if sent.len() == REMEMBERED_MAX {
             sent.pop_first();
@@ -212,7 +215,10 @@ mod tests {
             say(200, there, &data),
             r#"Data c1 s8 6 B "hello\n"  attempt 2, 200.0 ms after the last"#
         );
-        assert_eq!(say(250, back, &ack), "Ack c1 s8  250.0 ms after the message");
+        assert_eq!(
+            say(250, back, &ack),
+            "Ack c1 s8  250.0 ms after the message"
+        );
         assert_eq!(
             say(300, back, &ack),
             "Ack c1 s8  again, 300.0 ms after the message"

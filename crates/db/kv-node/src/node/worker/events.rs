@@ -75,7 +75,9 @@ impl Worker {
             Event::SnapshotStarted { .. }
             | Event::SnapshotSent { .. }
             | Event::SnapshotInstalled { .. } => self.snapshot_event(&event),
-            Event::DiskStalled { .. } => tracing::warn!("the disk is stalled; another node should lead"),
+            Event::DiskStalled { .. } => {
+                tracing::warn!("the disk is stalled; another node should lead")
+            }
             Event::Misbehaved { peer, what } => {
                 tracing::error!(
                     "{peer} violated the Raft protocol ({what:?}); the message was ignored"
