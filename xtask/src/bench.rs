@@ -152,6 +152,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<()> {
         bail!("--rounds must be at least 1");
     }
     args.check_rows()?;
+    if let Ok(stolen) = process::Stolen::now() {
+        report::STEAL_AT_START.get_or_init(|| stolen);
+    }
     let tables = match args.bench {
         Bench::All => return all::run(args),
         Bench::Kv => kv::run(args)?,

@@ -3,10 +3,12 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::process::Command;
+use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result};
 use serde::Serialize;
 
+use crate::bench::process::Stolen;
 use crate::{bench, sh};
 
 /// A comparison.
@@ -189,6 +191,9 @@ pub(crate) fn save_section(title: &str, section: &str) -> Result<()> {
     Ok(())
 }
 
+/// Set when a benchmark starts, on systems that report CPU steal.
+pub(super) static STEAL_AT_START: OnceLock<Stolen> = OnceLock::new();
+
 const HEAD: &str = "# Benchmarks\n\n\
 Kontiki beside what one would use instead, on the same machine, in one run. The tables are\n\
 written by `cargo xtask bench`. Only one system runs at a time, each on a fresh directory on\n\
@@ -263,9 +268,11 @@ pub(crate) fn circumstances() -> String {
         .nth(1)
         .and_then(|word| word.parse::<u64>().ok());
     let gigabytes = kib.unwrap_or(0) >> 20;
+    let steal = STEAL_AT_START.get().and_then(|it| it.percent_since().ok());
+    let steal = steal.map_or_else(String::new, |it| format!("CPU steal {it:.1} %; "));
     format!(
         "Machine: {cores} cores, {gigabytes} GiB, shared with other work; \
-         commit {commit}, {date}; load average at the end {}.",
+         commit {commit}, {date}; {steal}load average at the end {}.",
         load.join(" ")
     )
 }
