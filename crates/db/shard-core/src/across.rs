@@ -36,6 +36,7 @@ use stdx::GroupId;
 
 use self::attempt::{Attempt, Restart};
 use self::locks::{Abort, Policy};
+use self::reservations::Reserved;
 pub use self::reservations::{release_keys, reserve_keys};
 use self::rewrite::{Rewrite, expiry_of, holds_collection, needs_rewrite};
 pub use self::shares::merge;
@@ -296,7 +297,7 @@ async fn commit<C: Coordinator>(
         return Ok(UNSUPPORTED);
     }
     let scope = shares::scope_of(transaction);
-    let mut reserved = reservations::held_for(transaction);
+    let mut reserved = Reserved::of(coordinator, &reservations::held_for(transaction));
     let mut may_be_parallel = coordinator.supports_parallel_commit();
     let mut policy = Policy {
         stops_at_mismatch: request.is_optimistic(),
@@ -330,16 +331,15 @@ async fn commit<C: Coordinator>(
                 break Ok(RETRY);
             }
             Err(Restart::WithReservations) => {
-                reserved = reservations::needed_by(transaction);
-                let reserving = reserve_keys(coordinator, &reserved, RESERVATION);
-                if reserved.is_empty() || reserving.await.is_err() {
+                reserved = Reserved::of(coordinator, &reservations::needed_by(transaction));
+                if reserved.is_empty() || reserved.take(coordinator, RESERVATION).await.is_err() {
                     break Ok(RETRY);
                 }
                 policy.is_ordered = false;
             }
         }
     };
-    release_keys(coordinator, &reserved).await;
+    reserved.release(coordinator).await;
     outcome
 }
 

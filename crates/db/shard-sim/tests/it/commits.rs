@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use kv_core::{Batch, Command, Once, Reply, RequestName, Transaction};
 use shard_sim::{Planted, Settings, Story, Summary, run_bank, run_multi_puts};
+use stdx::GroupId;
 
 use crate::{Told, check, keys, ms, tell};
 
@@ -66,6 +67,35 @@ fn a_cross_shard_command_waits_for_two_commits_whatever_the_number_of_groups() {
 
 #[test]
 fn transactions_that_contend_for_the_same_keys_take_turns_and_none_times_out() {
+    tell(2, Settings::QUIET, |story| {
+        story.join(2..=3)?;
+        story.run(ms(500))?;
+        contend(story, 0).map(drop)
+    });
+}
+
+#[test]
+fn a_migration_of_contended_keys_leaves_no_reservation_behind() {
+    tell(2, Settings::QUIET, |story| {
+        story.join(2..=3)?;
+        story.run(ms(500))?;
+        let usual_ms = contend(story, 0)?;
+        let leader = story.leader(GroupId::new(1)).ok_or("there is no leader")?;
+        story.begin_change(leader, |it| it.leave(GroupId::new(2)).ok());
+        let migrating_ms = contend(story, 240)?;
+        check(story.served_by(GroupId::new(2)).is_empty(), || {
+            "the slots have not migrated".to_owned()
+        })?;
+        // A reservation that is left behind stalls all clients for a second.
+        check(migrating_ms < usual_ms + 500, || {
+            format!("{migrating_ms} ms instead of {usual_ms}")
+        })
+    });
+}
+
+/// Has 24 clients increment the same keys, whose value is `before`, ten times each. Returns the
+/// virtual milliseconds that this took.
+fn contend(story: &mut Story, before: i64) -> Result<u64, String> {
     let keys = keys(10);
     let increments = keys.iter().map(|key| Command::Increment {
         key: key.as_bytes(),
@@ -76,23 +106,22 @@ fn transactions_that_contend_for_the_same_keys_take_turns_and_none_times_out() {
         then: increments.collect(),
         ..Transaction::default()
     })));
-    tell(2, Settings::QUIET, |story| {
-        story.join(2..=3)?;
-        story.run(ms(500))?;
-        let replies = story.contend(&batch, (24, 10), ms(60_000))?;
-        let mut counts = BTreeSet::new();
-        for reply in replies.ok_or("a client did not finish")? {
-            match &reply {
-                Reply::Transaction(done) if let Reply::Integer(count) = done.replies[0] => {
-                    let is_atomic = done.replies.iter().all(|it| *it == done.replies[0]);
-                    check(is_atomic, || format!("{reply:?}"))?;
-                    counts.insert(count);
-                }
-                _ => return Err(format!("{reply:?}")),
+    let began_ms = story.now_ms();
+    let replies = story.contend(&batch, (24, 10), ms(60_000))?;
+    let mut counts = BTreeSet::new();
+    for reply in replies.ok_or("a client did not finish")? {
+        match &reply {
+            Reply::Transaction(done) if let Reply::Integer(count) = done.replies[0] => {
+                let is_atomic = done.replies.iter().all(|it| *it == done.replies[0]);
+                check(is_atomic, || format!("{reply:?}"))?;
+                counts.insert(count);
             }
+            _ => return Err(format!("{reply:?}")),
         }
-        check(counts == (1..=240).collect(), || format!("{counts:?}"))
-    });
+    }
+    let expected = (before + 1..=before + 240).collect();
+    check(counts == expected, || format!("{counts:?}"))?;
+    Ok(story.now_ms() - began_ms)
 }
 
 #[test]
