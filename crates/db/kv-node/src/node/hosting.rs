@@ -90,6 +90,11 @@ pub(crate) fn on_disk(data_dir: &Path) -> Result<Vec<(GroupId, Vec<NodeId>)>, St
     Ok(groups)
 }
 
+/// Whether a directory belongs to one of the groups that [`on_disk`] returns.
+pub(crate) fn is_hosted(dir: &Path) -> bool {
+    dir.join("GROUP").exists()
+}
+
 fn parse(file: &Path, text: &str) -> Result<Vec<NodeId>, StartError> {
     let malformed = |line, what| StartError::Malformed {
         file: file.to_path_buf(),

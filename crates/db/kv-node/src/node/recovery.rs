@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{panic, thread};
+use std::{io, panic, thread};
 
 use engine::{Engine, EngineError, FjallEngine};
 use raft::{HardState, LogBase, Membership, Payload, Restored};
@@ -75,6 +75,7 @@ pub(crate) fn recover(
     if config.log_format == LogFormat::Text && config.log_disk.is_none() {
         link_text_files(data, HOME_GROUP)?;
     }
+    check_none_is_missing(data.path(), groups.keys())?;
     let mut hosted = vec![(HOME_GROUP, voters.to_vec())];
     let mut others = hosting::on_disk(data.path())?;
     others.retain(|(group, _)| !renewing::is_lost(&group_dir(data.path(), *group)));
@@ -119,6 +120,27 @@ pub(crate) fn recover(
         home,
         others: recovered,
     })
+}
+
+/// Refuses to start if a group that has records in the log has no directory. The node would create
+/// it anew, and so forget its votes and the entries that it has acknowledged.
+fn check_none_is_missing<'g>(
+    data_dir: &Path,
+    logged: impl Iterator<Item = &'g GroupId>,
+) -> Result<(), StartError> {
+    for &group in logged.filter(|group| **group != HOME_GROUP) {
+        let dir = group_dir(data_dir, group);
+        if !hosting::is_hosted(&dir) && !left::is_left(&dir) && !renewing::is_lost(&dir) {
+            let reason = "it or its GROUP file is missing, although the log has records of this \
+                          group; put it back, or replace the node (`kontiki member replace`)";
+            return Err(StartError::Io {
+                action: "open the group in",
+                path: dir,
+                source: io::Error::new(io::ErrorKind::NotFound, reason),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Removes the remains of groups that the node was leaving when it stopped.
@@ -181,7 +203,7 @@ fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
         let path = data.join(name);
         let target = format!("wal/group-{}/{name}", group.get());
         match std::os::unix::fs::symlink(target, &path) {
-            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             linked => linked.map_err(|source| StartError::Io {
                 action: "link",
                 path,

@@ -1,5 +1,6 @@
 //! Nodes that resync from their peers after finding corrupt files.
 
+use std::error::Error as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,6 +15,30 @@ fn last_segment(data_dir: &Path) -> PathBuf {
     let files = files.map(|it| it.unwrap().path());
     let is_segment = |file: &PathBuf| file.to_string_lossy().contains("segment-");
     files.filter(is_segment).max().unwrap()
+}
+
+/// Without it, the node would forget its votes in that group.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_does_not_start_without_the_directory_of_one_of_its_groups() {
+    let mut cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    change(&handle, |it| it.leave(group(1))).await;
+    set(&handle, "key", "value").await;
+    drop(handle);
+    cluster.shut_down(n(1)).await;
+    let aside = cluster.data_dir(n(1)).join("aside");
+    for name in ["groups/2", "groups/2/GROUP", "groups"] {
+        let path = cluster.data_dir(n(1)).join(name);
+        fs::rename(&path, &aside).unwrap();
+        let error = cluster.try_start(n(1)).await.map(drop).unwrap_err();
+        let text = error.source().unwrap().to_string();
+        assert!(text.contains("the log has records of this group"), "{text}");
+        fs::rename(&aside, &path).unwrap();
+    }
+    cluster.start(n(1)).await;
+    let found = get(&cluster.handle(n(1)), "key").await;
+    assert_eq!(found.as_deref(), Some("value"));
 }
 
 /// Its promises in every group are lost with its log.
