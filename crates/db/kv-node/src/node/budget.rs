@@ -1,4 +1,4 @@
-//! Divides the node's memory limits among its groups by max-min fairness: small groups get what
+//! Divides the node's memory and log limits among its groups by max-min fairness: small groups get what
 //! they need, and the others equal shares of the rest.
 
 use engine::{Budget, EngineStats};
@@ -16,10 +16,13 @@ pub(super) struct Shares {
     pub(super) engine: Budget,
     /// The limit on changes that are not yet checkpointed.
     pub(super) dirty_bytes: u64,
+    /// The limit on log that was applied since the last checkpoint.
+    pub(super) log_bytes: u64,
 }
 
 impl Shares {
-    pub(super) fn of(config: &Config, groups: &[EngineStats]) -> Self {
+    /// `logged` has the bytes that each group has applied since its last checkpoint.
+    pub(super) fn of(config: &Config, groups: &[EngineStats], logged: Vec<u64>) -> Self {
         let share = |total: u64, used: fn(&EngineStats) -> u64| {
             level(total, groups.iter().map(used).collect())
         };
@@ -34,6 +37,7 @@ impl Shares {
             dirty_bytes: share(dirty.saturating_mul(CHECKPOINTS_WAITING), |it| {
                 it.dirty_bytes
             }),
+            log_bytes: level(config.checkpoint_log.get(), logged),
         }
     }
 }
@@ -55,6 +59,15 @@ fn level(total: u64, mut used: Vec<u64>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_limit_of_the_log_is_for_all_groups_together() {
+        let config = Config::default();
+        let share = |logged| Shares::of(&config, &[], logged).log_bytes;
+        let total = config.checkpoint_log.get();
+        assert_eq!(share(vec![total]), total);
+        assert_eq!(share(vec![total / 8; 16]), total / 16);
+    }
 
     #[test]
     fn who_needs_little_leaves_the_rest_to_others() {

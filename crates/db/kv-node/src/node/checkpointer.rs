@@ -175,7 +175,13 @@ impl CheckpointThread {
             }
             let replicas = self.shared.replicas.all();
             let stats: Vec<_> = replicas.iter().map(|it| it.engine.stats()).collect();
-            let shares = Shares::of(&self.shared.config, &stats);
+            let logged = replicas.iter().map(|it| {
+                let persisted = pasts
+                    .get(&it.group)
+                    .map_or(0, |it: &Past| it.persisted_bytes);
+                (it.applied_bytes.load(Ordering::Relaxed)).saturating_sub(persisted)
+            });
+            let shares = Shares::of(&self.shared.config, &stats, logged.collect());
             let history_file = self.has_room_for_history().then_some(&history_file);
             for (replica, stats) in replicas.iter().zip(&stats) {
                 replica.engine.set_budget(shares.engine);
@@ -222,6 +228,7 @@ impl CheckpointThread {
         let is_due = wants_room
             || reclaims
             || logged >= log_max
+            || logged > shares.log_bytes
             || stats.dirty_bytes >= self.dirty_max(past)
             || stats.dirty_bytes > shares.dirty_bytes
             || stats.cleared
