@@ -123,7 +123,7 @@ pub(crate) fn recover(
 }
 
 /// Refuses to start if a group that has records in the log has no directory. The node would create
-/// it anew, and so forget its votes and the entries that it has acknowledged.
+/// it again, and so forget its votes and the entries that it has acknowledged.
 fn check_none_is_missing<'g>(
     data_dir: &Path,
     logged: impl Iterator<Item = &'g GroupId>,

@@ -126,7 +126,7 @@ fn announce(present: &Configuration, next: &Configuration) {
         match (takes_part(present, id), group.takes_part) {
             (false, true) => tracing::info!("autoscaling adds {id} on {:?}", group.nodes),
             (true, false) => {
-                tracing::info!("autoscaling removes {id}: the other groups have spare capacity")
+                tracing::info!("autoscaling removes {id}: the other groups have spare capacity");
             }
             _ => {}
         }

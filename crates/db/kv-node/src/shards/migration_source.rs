@@ -121,7 +121,7 @@ impl Leader for MigrationSource<'_> {
             }
             Outcome::Stayed(None) => tracing::info!("slots {slots} stay in {from} for now"),
             Outcome::Open => {
-                tracing::info!("the outcome of migrating slots {slots} to {to} is not known yet")
+                tracing::info!("the outcome of migrating slots {slots} to {to} is not known yet");
             }
         }
         Ok(outcome)

@@ -76,7 +76,7 @@ impl Worker {
             | Event::SnapshotSent { .. }
             | Event::SnapshotInstalled { .. } => self.snapshot_event(&event),
             Event::DiskStalled { .. } => {
-                tracing::warn!("the disk is stalled; another node should lead")
+                tracing::warn!("the disk is stalled; another node should lead");
             }
             Event::Misbehaved { peer, what } => {
                 tracing::error!(
