@@ -129,13 +129,10 @@ async fn keys_go_where_their_slots_go_and_survive_a_restart() {
 async fn a_node_with_many_groups_restarts_with_the_keys_of_each() {
     let mut cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
+    // Each join waits for its migrations, whose configuration changes would compete with the next.
     for id in 2..=25 {
-        let joined = handle
-            .admin()
-            .change_shards(|it| it.join(group(id), vec![n(1)]));
-        within("a join", joined).await.unwrap();
+        change(&handle, |it| it.join(group(id), vec![n(1)])).await;
     }
-    settled(&handle).await;
     drop(handle);
     for round in ["killed", "shut down"] {
         for number in 0..300 {
