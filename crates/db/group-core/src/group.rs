@@ -53,6 +53,8 @@ pub struct Group<H: Host> {
     transferring: bool,
     /// Whether this node leads and drives cluster time. Until then, no entry is timestamped.
     keeps_time: bool,
+    /// The cluster time when this replica first learned it, if it started without knowing it.
+    resumed_ms: Option<u64>,
     calendar_due: Instant,
     /// The earliest expiry of any key, in cluster time.
     expiry: Option<u64>,
@@ -73,8 +75,9 @@ pub struct Group<H: Host> {
 
 impl<H: Host> Group<H> {
     /// Creates a replica. The host must have applied what the core reports as applied.
-    pub fn new(id: GroupId, raft: Raft, config: Config, host: H) -> Self {
+    pub fn new(id: GroupId, mut raft: Raft, config: Config, host: H) -> Self {
         let applied = raft.applied();
+        raft.withhold_reads(!host.is_in_step());
         Self {
             id,
             raft,
@@ -93,6 +96,7 @@ impl<H: Host> Group<H> {
             mover: None,
             transferring: false,
             keeps_time: false,
+            resumed_ms: None,
             calendar_due: Instant::EPOCH,
             tick: None,
             tick_not_before: Instant::EPOCH,
@@ -128,6 +132,7 @@ impl<H: Host> Group<H> {
     /// `heartbeats` (node heartbeats) the group never quiesces.
     pub fn settle(&mut self, now: Instant, heartbeats: Option<&mut NodeHeartbeats>) -> bool {
         let mut busy = self.keep_time(now);
+        busy |= self.resume_reads();
         busy |= self.release(now);
         busy |= self.watch_disk(now);
         self.fail_unknown();

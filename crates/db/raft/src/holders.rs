@@ -103,7 +103,7 @@ impl Raft {
         if has_reads {
             self.stir(self.now);
         }
-        let (policy, floor) = (self.settled_policy(), self.read_floor());
+        let (policy, floor) = (self.settled_policy(), self.serving_floor());
         let (LeasePolicy::Log(lease, _), Some(floor), Role::Leader(leader)) =
             (policy, floor, &mut self.role)
         else {

@@ -68,6 +68,8 @@ pub(crate) struct Readers {
     /// Forwarded, oldest first.
     forwarded: VecDeque<Forwarded>,
     next_batch: u64,
+    /// See [`Raft::withhold_reads`].
+    are_withheld: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -87,6 +89,7 @@ impl Readers {
             forwarded: VecDeque::new(),
             // Random, so that a reply to a request from before a restart matches no new request.
             next_batch: prng.next_u64() >> 1,
+            are_withheld: false,
         }
     }
 
@@ -146,6 +149,27 @@ impl Raft {
         (self.commit >= leader.term_start).then_some(self.commit)
     }
 
+    /// Makes reads wait whenever this node leads: it confirms none and grants no read lease. This
+    /// lets the driver commit an entry that every read must see. The driver must not serve reads
+    /// under [`Self::lease_until`] meanwhile.
+    pub const fn withhold_reads(&mut self, withholds: bool) {
+        self.readers.are_withheld = withholds;
+        if let Role::Leader(leader) = &mut self.role {
+            leader.dirty = true;
+        }
+    }
+
+    /// See [`Self::withhold_reads`].
+    #[must_use]
+    pub const fn withholds_reads(&self) -> bool {
+        self.readers.are_withheld
+    }
+
+    /// [`Self::read_floor`], unless reads are withheld.
+    pub(crate) fn serving_floor(&self) -> Option<LogIndex> {
+        self.read_floor().filter(|_| !self.withholds_reads())
+    }
+
     fn leader_reads_count(&self) -> usize {
         match &self.role {
             Role::Leader(leader) => leader.reads.forming.len() + leader.reads.asked_count,
@@ -156,7 +180,7 @@ impl Raft {
     /// Whether this leader may confirm a read without a heartbeat round.
     fn leads_for_sure(&self) -> bool {
         let alone = self.lease_until().is_some_and(|until| self.now < until);
-        self.read_floor().is_some() && (alone || planted!(self.config, ReadWithoutRound))
+        self.serving_floor().is_some() && (alone || planted!(self.config, ReadWithoutRound))
     }
 
     fn read_as_leader(&mut self, reader: Reader) {

@@ -233,7 +233,7 @@ impl Raft {
     /// Sends all that may be sent to each follower.
     pub(crate) fn replicate(&mut self) {
         self.refresh_grants();
-        let lease = self.lease_grant();
+        let (lease, withholds_reads) = (self.lease_grant(), self.withholds_reads());
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -242,7 +242,9 @@ impl Raft {
         }
         leader.dirty = false;
         let delay = self.config.commit_notice_delay;
-        leader.start_read_round(self.now, self.commit, &self.config);
+        if !withholds_reads {
+            leader.start_read_round(self.now, self.commit, &self.config);
+        }
         let mut sender = Sender {
             config: &self.config,
             log: &mut self.log,

@@ -68,7 +68,7 @@ impl<H: Host> Group<H> {
         let floor = raft.read_floor();
         // Once the term's first entry is applied, the leader serves until it steps down.
         let served = known.leadership.serves && known.leadership.term == term;
-        let serves = leads && (served || floor.is_some_and(|floor| raft.applied() >= floor));
+        let serves = leads && (served || self.has_applied_floor()) && !raft.withholds_reads();
         let leadership = Leadership {
             term,
             leader: raft.leader().filter(|_| !self.transferring),

@@ -52,8 +52,7 @@ impl<H: Host> Group<H> {
         if !self.is_leader() || self.transferring {
             return false;
         }
-        let floor = self.raft.read_floor();
-        let knows_all = floor.is_some_and(|floor| self.raft.applied() >= floor);
+        let knows_all = self.has_applied_floor();
         let voters = &self.raft.membership().voters;
         let begins = !self.keeps_time && (knows_all || self.host.is_in_step());
         if begins {
@@ -80,6 +79,29 @@ impl<H: Host> Group<H> {
         begin_payload_with_calendar(&mut payload, self.host.now_ms(), ahead_ms);
         // If it is refused, the next check tries again.
         self.raft.propose(now, payload.freeze()).is_ok() || begins
+    }
+
+    /// Stops withholding reads once no key is left that expired while the node was down. Returns
+    /// whether it did.
+    pub(super) fn resume_reads(&mut self) -> bool {
+        // A leader that is still replaying its log does not know all deadlines.
+        let is_replaying = || self.is_leader() && !self.has_applied_floor();
+        if !self.raft.withholds_reads() || !self.host.is_in_step() || is_replaying() {
+            return false;
+        }
+        let resumed_ms = *self.resumed_ms.get_or_insert_with(|| self.host.now_ms());
+        let is_due = self.expiry.is_some_and(|expiry| expiry <= resumed_ms);
+        if is_due && self.host.applied_time().now_ms() < resumed_ms {
+            return false;
+        }
+        self.raft.withhold_reads(false);
+        true
+    }
+
+    /// Whether this node leads, and has applied all that earlier leaders may have committed.
+    pub(super) fn has_applied_floor(&self) -> bool {
+        let floor = self.raft.read_floor();
+        floor.is_some_and(|floor| self.raft.applied() >= floor)
     }
 
     /// The time at which [`Self::keep_time`] is due.

@@ -1,9 +1,9 @@
 //! Reads, operator requests and leadership transfers.
 
-use group_core::{AdminError, ExecuteError, ReadError};
-use raft::{LeasePolicy, MembershipChange};
+use group_core::{AdminError, ExecuteError, Host, ReadError};
+use raft::{Lease, LeaseClock, LeasePolicy, MembershipChange};
 
-use crate::trio::{CONFIG, MS, Trio, id};
+use crate::trio::{CONFIG, MS, Notebook, Trio, id};
 
 #[test]
 fn readers_that_come_together_are_answered_together() {
@@ -18,6 +18,28 @@ fn readers_that_come_together_are_answered_together() {
         trio.groups[0].host.reads,
         [(3, Err(ReadError::ShuttingDown))]
     );
+}
+
+#[test]
+fn after_a_restart_no_replica_serves_a_read_before_overdue_keys_have_expired() {
+    let log = LeasePolicy::Log(Lease::default(), LeaseClock::Drift);
+    for lease in [LeasePolicy::Off, LeasePolicy::Promised, log] {
+        let mut trio = Trio::starting(CONFIG, lease, Notebook::restarted);
+        let leader = trio.until_another_leads(None);
+        let has_expired = |trio: &Trio, at: usize| trio.groups[at].host.next_deadline().is_none();
+        assert!(!has_expired(&trio, leader) && !trio.shown[leader].leadership.serves);
+        for group in &mut trio.groups {
+            group.read(trio.now, [1]);
+        }
+        trio.settle_all();
+        assert!(trio.groups.iter().all(|it| it.host.reads.is_empty()));
+        for at in 0..3 {
+            trio.until(|trio| !trio.groups[at].host.reads.is_empty());
+            assert_eq!(trio.groups[at].host.reads, [(1, Ok(()))]);
+            assert!(has_expired(&trio, at), "{lease:?}");
+        }
+        assert!(trio.shown[leader].leadership.serves);
+    }
 }
 
 #[test]

@@ -45,6 +45,17 @@ pub(crate) struct Notebook {
     now: Instant,
 }
 
+impl Notebook {
+    /// The host of a node that has restarted, with a key that expired meanwhile.
+    pub(crate) fn restarted() -> Self {
+        Self {
+            deadline: Some(1),
+            is_out_of_step: true,
+            ..Self::default()
+        }
+    }
+}
+
 impl Host for Notebook {
     type Writer = u8;
     type Reader = u8;
@@ -106,7 +117,9 @@ impl Host for Notebook {
 
     fn catch_up_time(&mut self, _: ClusterTime) {}
 
-    fn lead_time(&mut self, _: &BTreeSet<NodeId>, _: ClusterTime) {}
+    fn lead_time(&mut self, _: &BTreeSet<NodeId>, _: ClusterTime) {
+        self.is_out_of_step = false;
+    }
 
     fn follow_time(&mut self) {}
 
@@ -156,6 +169,14 @@ impl Trio {
     }
 
     pub(crate) fn with_lease(config: Config, lease: LeasePolicy) -> Self {
+        let mut trio = Self::starting(config, lease, Notebook::default);
+        let leader = trio.until_another_leads(None);
+        trio.transfer_leadership(leader, 0);
+        trio
+    }
+
+    /// Three replicas that have yet to elect a leader.
+    pub(crate) fn starting(config: Config, lease: LeasePolicy, host: fn() -> Notebook) -> Self {
         let now = Instant::EPOCH.after(MS);
         let groups = [0, 1, 2].map(|at| {
             let members = Membership::of_voters([0, 1, 2].map(id)).with_lease(lease);
@@ -173,18 +194,14 @@ impl Trio {
             };
             let valid = raft::Config::default().validate().expect("the default is");
             let raft = Raft::new(valid, id(at), restored, now, at as u64);
-            Group::new(GroupId::new(1), raft, config, Notebook::default())
+            Group::new(GroupId::new(1), raft, config, host())
         });
-        let shown = Default::default();
-        let mut trio = Self {
+        Self {
             groups,
-            shown,
+            shown: Default::default(),
             now,
             away: None,
-        };
-        let leader = trio.until_another_leads(None);
-        trio.transfer_leadership(leader, 0);
-        trio
+        }
     }
 
     /// Advances time until a node other than `than` is the leader.
@@ -227,6 +244,11 @@ impl Trio {
             group.on_time(self.now);
             group.flush(self.now);
         }
+        self.settle_all();
+    }
+
+    /// Delivers messages until none is left, without firing timers or proposing ticks.
+    pub(crate) fn settle_all(&mut self) {
         while [0, 1, 2].map(|at| self.settle(at)).contains(&true) {}
     }
 

@@ -110,6 +110,38 @@ async fn a_leap_of_a_single_nodes_clock_shortens_no_time_to_live() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_first_read_is_stale_for_a_key_that_expired_while_all_nodes_were_down() {
+    for size in [1, 3] {
+        let mut clocks = Clocks::new(size);
+        clocks.start_all().await;
+        let handle = clocks.cluster.handle(clocks.cluster.leader().await);
+        put_until(&handle, "session", Deadline::After(600_000)).await;
+        put_until(&handle, "long", Deadline::After(86_400_000)).await;
+        drop(handle);
+        clocks.kill_all();
+        (1..=size).for_each(|id| clocks.set(n(id), HOUR_MS));
+        clocks.start_all().await;
+        // These reads wait for the election, as those of reconnecting clients do.
+        let mut readers = tokio::task::JoinSet::new();
+        for id in 1..=size {
+            let handle = clocks.cluster.handle(n(id));
+            readers.spawn(async move {
+                within("a leader", async {
+                    while handle.database().read_barrier().await.is_err() {
+ tokio::task::yield_now().await;
+}
+                })
+                .await;
+                ["session", "long"].map(|key| handle.database().view().exists(key.as_bytes()))
+            });
+        }
+        for found in readers.join_all().await {
+            assert_eq!(found.map(Result::unwrap), [false, true], "{size} nodes");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_wrong_clock_moves_no_time_and_is_named() {
     let mut clocks = Clocks::new(3);
     clocks.set(n(2), HOUR_MS);
