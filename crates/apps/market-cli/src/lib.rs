@@ -349,7 +349,7 @@ async fn audit(args: &PlaceArgs) -> Result<ExitCode> {
         println!("wrong: {}", market::show::plain(finding));
     }
     if report.findings.is_empty() {
-        println!("everything fits");
+        println!("no inconsistency found");
         return Ok(ExitCode::SUCCESS);
     }
     Ok(ExitCode::from(1))

@@ -62,11 +62,11 @@ impl Coupon {
     ///
     /// # Errors
     ///
-    /// When the coupon has ended or does not apply.
+    /// When the coupon has expired or does not apply.
     pub fn discount(&self, code: &str, goods: Money, now: Moment) -> Result<i64, Refusal> {
         let refuse = |why: &str| Err(Refusal::State(format!("coupon {code}: {why}").into()));
         if self.until.is_some_and(|end| end <= now) {
-            return refuse("it has ended");
+            return refuse("it has expired");
         }
         if goods.minor == 0 || goods.minor < self.least {
             return refuse("the order has too little of its seller's goods");

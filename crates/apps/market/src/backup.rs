@@ -102,7 +102,7 @@ impl Client {
         self.runtime.block_on(async {
             tokio::select! {
                 biased;
-                sent = self.sender.send(piece) => sent.map_err(|_| failed("the client is gone")),
+                sent = self.sender.send(piece) => sent.map_err(|_| failed("the client has disconnected")),
                 _ = self.closing.wait_for(|closing| *closing) => Err(failed("it is stopping")),
             }
         })

@@ -416,7 +416,7 @@ fn explain(error: &webpki::Error, is_self_signed: bool) -> String {
             "starts with a CA certificate: put the host's certificate first, then the intermediates"
         }
         Error::UnknownIssuer => {
-            "was issued by another authority than those in ca.crt: put its root CA into ca.crt, and \
+            "was issued by a CA that is not in ca.crt: put its root CA into ca.crt, and \
              append any intermediate CAs to tls.crt"
         }
         Error::InvalidSignatureForPublicKey => {

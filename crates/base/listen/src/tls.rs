@@ -240,7 +240,7 @@ impl Shared {
             Ok(None) => (doubts.trouble, doubts.is_told) = (None, false),
             // Only clients may lack their own certificate.
             Ok(Some(certificates)) if certificates.server.is_none() && present.server.is_some() => {
-                doubts.note(&self.dir, "the certificate is gone".to_owned());
+                doubts.note(&self.dir, "the certificate is missing".to_owned());
             }
             Ok(Some(certificates)) => {
                 let left = certificates.until.map(days_left);
@@ -325,7 +325,7 @@ fn explain(error: io::Error) -> io::Error {
                 "its certificate has expired and must be renewed".to_owned()
             }
             CertificateError::UnknownIssuer => {
-                "its certificate was issued by another authority than those in ca.crt".to_owned()
+                "its certificate was issued by a CA that is not in ca.crt".to_owned()
             }
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 format!("its certificate is for another host: {why}")

@@ -65,7 +65,7 @@ impl InputsNow {
         match found {
             Ok(Found::Same) => self.same += 1,
             Ok(Found::Changed(how)) => self.changed.push(how),
-            Ok(Found::Gone(location)) => self.unread.push(format!("{location} is gone")),
+            Ok(Found::Gone(location)) => self.unread.push(format!("{location} no longer exists")),
             Err(error) => self.unread.push(describe(&error)),
         }
     }

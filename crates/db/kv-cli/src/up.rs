@@ -127,7 +127,7 @@ pub(crate) async fn run(args: UpArgs, log: &LogArgs) -> Result<ExitCode> {
         Ended::Asked => cluster.stop(&mut events, &mut signals).await,
         Ended::AllGone => bail!(Hint::new(
             "every node has exited",
-            "the reasons are above; the data in the data directory is unaffected"
+            "each node has logged its reason above"
         )),
     }
 }

@@ -66,7 +66,7 @@ fn check(dir: &Path) -> Result<()> {
     let mut out = BufWriter::new(io::stdout().lock());
     writeln!(
         out,
-        "log of {identity}, {format} format, {bytes} bytes: sound"
+        "log of {identity}, {format} format, {bytes} bytes: valid"
     )?;
     if torn_bytes > 0 {
         writeln!(

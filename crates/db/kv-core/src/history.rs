@@ -97,7 +97,7 @@ impl UnresolvedPiece {
 
 /// The requested revisions are no longer retained.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("the history before revision {} is gone", .first.get())]
+#[error("the history before revision {} has been compacted", .first.get())]
 pub struct HistoryGone {
     /// The first retained revision.
     pub first: LogIndex,

@@ -40,7 +40,7 @@ use super::stats::{Stats, Totals};
 use super::{limits, random};
 
 /// The reply to a plaintext client on a TLS port.
-const NOT_ENCRYPTED: &str = "-ERR this port speaks TLS only: redis-cli wants --tls\r\n";
+const NOT_ENCRYPTED: &str = "-ERR this port speaks TLS only: pass --tls to redis-cli\r\n";
 
 /// The frontend's settings.
 #[derive(Clone, Debug)]

@@ -42,7 +42,7 @@ pub enum ChangeError {
     #[error("group 1 is on all nodes: `kontiki member` adds and removes them")]
     Everywhere,
     /// The group ended when one of its nodes was removed.
-    #[error("group {} has ended, because one of its nodes is gone: choose another number", group.get())]
+    #[error("group {} was dissolved when one of its nodes was removed: choose another number", group.get())]
     Ended {
         /// The group.
         group: GroupId,

@@ -322,7 +322,7 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
         pages.on_news(news);
         match news {
             News::Joined(kernel) => {
-                state = "is gone";
+                state = "is unreachable";
                 let threads = config.threads;
                 announce(
                     Level::INFO,
@@ -335,7 +335,7 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
                     format!("{name} {state}: trying again for {seconds} s"),
                 );
             }
-            News::Over => announce(Level::WARN, format!("{name} is gone")),
+            News::Over => announce(Level::WARN, format!("{name} is unreachable")),
         }
     };
     let mut signals = Signals::new()?;

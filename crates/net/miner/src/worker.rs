@@ -40,7 +40,7 @@ pub enum WorkerError {
     #[error("cannot start a thread")]
     Thread(#[source] std::io::Error),
     /// The server was lost, and did not come back in time.
-    #[error("the server is gone")]
+    #[error("the server is unreachable")]
     Lost,
     /// The server refused this worker.
     #[error("the server refused this worker: {0}")]
@@ -64,7 +64,7 @@ enum Ended {
     Refused(String),
 }
 
-/// Works until the server is gone.
+/// Works until the server is unreachable.
 ///
 /// # Errors
 ///
@@ -73,7 +73,7 @@ pub async fn run(config: &WorkerConfig) -> Result<(), WorkerError> {
     run_until(config, core::future::pending()).await
 }
 
-/// Works until the server is gone or `stop` completes, and then closes the connection. With LSP
+/// Works until the server is unreachable or `stop` completes, and then closes the connection. With LSP
 /// version 2, its ranges are reassigned immediately.
 ///
 /// # Errors

@@ -108,7 +108,7 @@ async fn a_backup_during_writes_shows_one_moment_and_is_restored_whole() {
 
     let output = run(&["backup", "check", &file]);
     let (out, _) = said(&output, &["check"], 0);
-    assert!(out.starts_with("sound: "), "{out}");
+    assert!(out.starts_with("valid: "), "{out}");
     let new = Cluster::start(&directory.path().join("new"), 3);
     kontiki(&new, &["restore", &file], 0);
     let client = client_of((0..3).map(|at| new.grpc(at)));
@@ -177,7 +177,7 @@ async fn a_backup_survives_the_death_of_every_node_that_could_send_it() {
     assert!(told.contains("restarting the backup"), "{told}");
     let (out, _) = said(&run(&["backup", "check", &file]), &["check"], 0);
     // The keys, plus the stored reply to the client's last write.
-    assert!(out.starts_with("sound: 241 records"), "{out}");
+    assert!(out.starts_with("valid: 241 records"), "{out}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

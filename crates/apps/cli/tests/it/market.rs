@@ -193,7 +193,7 @@ fn buy_rate_and_delete(town: &mut Town) {
     let sold = format!("sold       2 x iPhone (item 1) to {anna} at $450.50, 0 left");
     assert!(ledger.contains(&sold), "{ledger}");
     let audit = text(&town.run(&["audit", "--market", &town.market], &[]));
-    assert!(audit.ends_with("everything fits\n"), "{audit}");
+    assert!(audit.ends_with("no inconsistency found\n"), "{audit}");
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn a_killed_market_goes_on_where_it_was() {
     );
     let audit = run(dir.path(), &["audit", "--market", &market]);
     assert!(
-        text(&audit).ends_with("everything fits\n"),
+        text(&audit).ends_with("no inconsistency found\n"),
         "{}",
         text(&audit)
     );

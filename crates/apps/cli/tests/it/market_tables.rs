@@ -70,5 +70,5 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     assert_eq!(code, Some(2));
     assert!(trouble.contains("\"nobody\" in the shop"), "{trouble}");
     let audit = run(&["audit"]).1;
-    assert!(audit.ends_with("everything fits\n"), "{audit}");
+    assert!(audit.ends_with("no inconsistency found\n"), "{audit}");
 }

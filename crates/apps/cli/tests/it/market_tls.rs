@@ -55,7 +55,7 @@ async fn calls_pages_and_callbacks_are_encrypted() {
         "Quantity Remaining: 4"
     );
     let audit = run(&["audit", "--market", &market, &trust]);
-    assert!(audit.0.ends_with("everything fits\n"), "{audit:?}");
+    assert!(audit.0.ends_with("no inconsistency found\n"), "{audit:?}");
 
     let tls = Tls::open(&authority, Demand::Always).unwrap();
     let mut page = String::new();

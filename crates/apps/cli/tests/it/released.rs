@@ -151,7 +151,7 @@ fn a_market_of_62f5bb5_opens_whole_and_goes_on() {
         let stock = 748 - sold;
         let audit = format!(
             "28 items, {orders} orders, {notices} notices\n\
-             748 units listed = {sold} sold + {stock} in stock\neverything fits\n"
+             748 units listed = {sold} sold + {stock} in stock\nno inconsistency found\n"
         );
         assert_eq!(run(&["audit"]), audit);
         assert_eq!(run(&["log"]).lines().count(), 36 + purchases);

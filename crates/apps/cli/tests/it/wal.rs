@@ -73,7 +73,7 @@ fn a_log_is_printed_and_checked_and_damage_is_found() {
 
     let (code, out, errors) = look(&["check"], &dir);
     assert_eq!(code, Some(0), "{errors}");
-    assert!(out.contains(": sound\n"), "{out}");
+    assert!(out.contains(": valid\n"), "{out}");
     assert!(
         out.contains("g1: term t1, voted for n1, entries after i0 through i2"),
         "{out}"

@@ -163,7 +163,7 @@ fn only_its_seller_ends_a_coupon_and_open_orders_keep_it() {
     market.run(|draft| end(draft, &shop(), "half")).unwrap();
     put(&mut market, ben(), item, 1).unwrap();
     let refused = market.run(|draft| check_out(draft, &ben(), "a", Some("half"), &Method::Direct));
-    assert!(refused.unwrap_err().to_string().contains("it has ended"));
+    assert!(refused.unwrap_err().to_string().contains("it has expired"));
     report(&mut market, &order, Event::Paid);
     assert_eq!(market.assert_sound().sold, 1);
 }

@@ -442,7 +442,7 @@ fn a_coupon_is_for_its_sellers_goods_in_its_currency_until_it_ends() {
     let now = market.now;
     market.now = end;
     let error = ask(&mut market, "off").unwrap_err();
-    assert!(error.to_string().contains("it has ended"), "{error}");
+    assert!(error.to_string().contains("it has expired"), "{error}");
     market.now = now;
     // The discount is capped at the goods' price, and excludes other sellers' goods.
     let order = ask(&mut market, "off").unwrap();

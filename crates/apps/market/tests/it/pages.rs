@@ -144,7 +144,7 @@ async fn an_order_page_follows_declines_shipping_and_cancellations() {
         "/desk"
     );
     put(&mut anna, "1", "1").await;
-    assert_shows(&order(&mut anna, "late", "", "ten").await, "it has ended");
+    assert_shows(&order(&mut anna, "late", "", "ten").await, "it has expired");
     market.assert_sound().await;
     market.stop().await;
 }

@@ -47,7 +47,7 @@ fn the_receipt_of_an_earlier_program_is_still_checked() {
     let text = succeeded(&verify(&["--output-only"]));
     assert!(text.contains("6,000 records in"), "{text}");
     let text = String::from_utf8(verify(&[]).stdout).unwrap();
-    assert!(text.contains("/data/in/f1.txt is gone"), "{text}");
+    assert!(text.contains("/data/in/f1.txt no longer exists"), "{text}");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn inputs_that_changed_since_are_told_from_output_that_was_altered() {
     fs::remove_file(&file).unwrap();
     let (code, text) = verify(&[]);
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("pg-0.txt is gone"), "{text}");
+    assert!(text.contains("pg-0.txt no longer exists"), "{text}");
 
     let receipt = lab.output().join("_kontiki/receipt.json");
     let text = fs::read_to_string(&receipt).unwrap();

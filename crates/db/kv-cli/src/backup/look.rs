@@ -71,7 +71,7 @@ fn check(from: &str) -> Result<()> {
     let about = contents.about();
     writeln!(
         io::stdout(),
-        "sound: {} as of revision {}, {} in the backup\n\
+        "valid: {} as of revision {}, {} in the backup\n\
          made on {} by release {} from node {} of cluster {}",
         counted(contents.count(), "record"),
         contents.revision(),

@@ -73,7 +73,7 @@ impl Search {
                 Some("is a port for Redis clients, not the gRPC port of a node (7379 by default)")
             }
             Protocol::Encrypted if !self.is_encrypted => Some(
-                "speaks TLS only: name a directory with its authority's ca.crt (--tls-dir, KONTIKI_TLS_DIR)",
+                "speaks TLS only: name a directory with its ca.crt (--tls-dir, KONTIKI_TLS_DIR)",
             ),
             Protocol::Encrypted if !is_of_http(status) => None,
             Protocol::Http | Protocol::Encrypted => {

@@ -116,7 +116,7 @@ async fn what_is_gone_or_yet_to_come_is_said() {
     }
     let gone = client.watch("", Some(revision)).next().await.unwrap_err();
     assert_eq!(gone.code, Code::OutOfRange, "{gone}");
-    assert!(gone.to_string().contains("is gone"), "{gone}");
+    assert!(gone.to_string().contains("has been compacted"), "{gone}");
     let future = client.watch("", Some(1 << 40)).next().await.unwrap_err();
     assert_eq!(future.code, Code::InvalidArgument, "{future}");
 
