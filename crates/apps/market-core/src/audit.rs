@@ -247,7 +247,7 @@ impl Audit {
         if last != self.catalogue.items {
             let counted = self.catalogue.items;
             findings.push(format!(
-                "the catalogue counts {counted} items, the last is {last}"
+                "the catalogue counts {counted} items, but the last id is {last}"
             ));
         }
         for (key, order) in &self.orders {
@@ -256,7 +256,7 @@ impl Audit {
         for (buyer, order) in self.moved.keys() {
             if !self.orders.contains_key(&(buyer.clone(), order.clone())) {
                 findings.push(format!(
-                    "the ledger has order {order} of {buyer}, which isn't there"
+                    "the ledger has order {order} of {buyer}, which does not exist"
                 ));
             }
         }
@@ -272,7 +272,7 @@ impl Audit {
         let nothing = Moved::default();
         let moved = self.moved.get(key).unwrap_or(&nothing);
         if OrderId::of(&key.0, &order.request) != *id {
-            findings.push(format!("order {id} isn't the order of its request key"));
+            findings.push(format!("order {id} does not match its idempotency key"));
         }
         let is_kept = |line: &&Line| order.part(&line.seller) != PartState::Cancelled;
         for line in &order.lines {
@@ -296,7 +296,7 @@ impl Audit {
             if order.is_settled() && told != line.quantity {
                 let (seller, sold) = (&line.seller, line.quantity);
                 findings.push(format!(
-                    "{seller} was told of {told} sold with {id}, not {sold}"
+                    "{seller} was notified of {told} units of order {id}, not {sold}"
                 ));
             }
         }
@@ -305,7 +305,7 @@ impl Audit {
         if (taken, back) != (moved.paid, moved.back) {
             let (paid, returned) = (moved.paid, moved.back);
             findings.push(format!(
-                "order {id}: {taken} taken and {back} given back, in the ledger {paid} and {returned}"
+                "order {id}: {taken} charged and {back} refunded, in the ledger {paid} and {returned}"
             ));
         }
         check_refunds(order, findings);
@@ -313,7 +313,7 @@ impl Audit {
         let due = if order.pay == Pay::Paid { due } else { 0 };
         if taken - back != due {
             let kept = taken - back;
-            findings.push(format!("order {id} costs {due}, and {kept} were taken"));
+            findings.push(format!("order {id} costs {due}, but {kept} was charged"));
         }
     }
 
@@ -400,7 +400,7 @@ fn check_refunds(order: &Order, findings: &mut Vec<String>) {
         if order.returned(line.item) > line.quantity {
             let item = line.item;
             findings.push(format!(
-                "order {id}: more of item {item} came back than was sold"
+                "order {id}: more of item {item} was returned than sold"
             ));
         }
     }
@@ -408,7 +408,7 @@ fn check_refunds(order: &Order, findings: &mut Vec<String>) {
 
 fn check_goods(id: u64, goods: &Goods, now: Moment, findings: &mut Vec<String>) {
     let (Some(item), Some(shelf)) = (&goods.item, &goods.shelf) else {
-        findings.push(format!("item {id} is there in part only"));
+        findings.push(format!("item {id} is incomplete"));
         return;
     };
     let sum = goods.listed - goods.sold;
@@ -434,8 +434,6 @@ fn check_goods(id: u64, goods: &Goods, now: Moment, findings: &mut Vec<String>) 
         ));
     }
     if goods.wishes != goods.wishing || (goods.wishes.len() as u64) > goods.wishers {
-        findings.push(format!(
-            "item {id}: the list of those who wish for it is wrong"
-        ));
+        findings.push(format!("item {id}: its wish list index is wrong"));
     }
 }

@@ -235,7 +235,7 @@ pub(crate) fn order_cart(
     let cart = draft.get::<Cart>(buyer)?.unwrap_or_default();
     if cart.lines.is_empty() {
         let why = match &cart.ordered {
-            Some(order) => format!("this cart is ordered already: order {order}"),
+            Some(order) => format!("this cart has already been ordered: order {order}"),
             None => "the cart is empty".to_owned(),
         };
         return Err(Refusal::State(why.into()).into());

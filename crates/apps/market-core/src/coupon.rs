@@ -69,7 +69,7 @@ impl Coupon {
             return refuse("it has expired");
         }
         if goods.minor == 0 || goods.minor < self.least {
-            return refuse("the order has too little of its seller's goods");
+            return refuse("the order is below its minimum for this seller");
         }
         match self.off {
             Off::Percent(percent) => Ok(share(goods.minor, i64::from(percent), 100)),
@@ -128,17 +128,17 @@ pub fn issue(draft: &mut Draft<'_>, code: &str, coupon: &Coupon) -> Result<(), H
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_');
     let code = code.trim();
     if code.is_empty() || code.len() > WORD_BYTES_MAX || !code.chars().all(is_plain) {
-        return Err(Refusal::invalid("a coupon's code is letters and digits").into());
+        return Err(Refusal::invalid("a coupon code must consist of letters and digits").into());
     }
     let makes_sense = match coupon.off {
         Off::Percent(percent) => (1..=100).contains(&percent),
         Off::Amount(amount) => amount.minor > 0,
     };
     if !makes_sense || coupon.uses_max == 0 || coupon.buyer_uses_max == 0 || coupon.least < 0 {
-        return Err(Refusal::invalid("a coupon takes something off, at least once").into());
+        return Err(Refusal::invalid("a coupon needs a discount and at least one use").into());
     }
     if draft.get::<Coupon>(code)?.is_some() {
-        return Err(Refusal::Exists(format!("there is a coupon {code} already").into()).into());
+        return Err(Refusal::Exists(format!("coupon {code} already exists").into()).into());
     }
     let issued = draft.get::<Issued>(&coupon.seller)?.unwrap_or_default();
     let mut issued = Issued::clone(&issued);

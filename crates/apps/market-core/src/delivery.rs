@@ -40,7 +40,7 @@ pub(crate) fn existing_part(
 pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Result<(), Halt> {
     let mut order = existing_part(draft, seller, id)?;
     if !order.is_settled() {
-        return Err(Refusal::State("it isn't paid yet".into()).into());
+        return Err(Refusal::State("it has not been paid yet".into()).into());
     }
     match order.part(seller) {
         PartState::Shipped => return Ok(()),

@@ -236,7 +236,7 @@ fn apply(
         release(draft, order)?;
         order.pay = Pay::Off;
     }
-    let what = format!("it can't be delivered any more: you get {amount} back");
+    let what = format!("it can no longer be delivered: {amount} will be refunded");
     tell_buyer(draft, &id, &what)?;
     let last = order.payments.len() - 1;
     refund(draft, buyer, order, last, amount.minor);

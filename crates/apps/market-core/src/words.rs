@@ -64,7 +64,7 @@ pub fn send_to(draft: &mut Draft<'_>, id: &(Party, OrderId), address: &str) -> R
     }
     let address = letter(address)?;
     if address.is_empty() {
-        return Err(Refusal::invalid("an order needs an address: where does it go?").into());
+        return Err(Refusal::invalid("an order needs a delivery address").into());
     }
     let mut order = Order::clone(&order);
     order.address = address.clone();

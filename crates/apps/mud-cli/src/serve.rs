@@ -162,7 +162,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
             _ = restart.recv() => server.restart().await,
         }
     }
-    let notice = "The game restarts. Come back in a moment: everything is where it was.";
+    let notice = "The game is restarting. Reconnect in a moment: your progress is saved.";
     server.stop(notice).await;
     Ok(ExitCode::SUCCESS)
 }

@@ -10,13 +10,13 @@ pub const NAME_CHARS_MAX: usize = 64;
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum NameError {
     /// It is empty or too long.
-    #[error("a name has 1 to {NAME_CHARS_MAX} characters")]
+    #[error("a name must have 1 to {NAME_CHARS_MAX} characters")]
     Length,
     /// The name has leading or trailing whitespace.
-    #[error("a name begins and ends with something other than space")]
+    #[error("a name must not begin or end with a space")]
     Space,
     /// The name contains a control character or a bidirectional formatting character.
-    #[error("a name has no control characters")]
+    #[error("a name must not contain control characters")]
     Control,
 }
 

@@ -58,7 +58,7 @@ pub fn filter(args: &LogArgs) -> Result<EnvFilter> {
     }
     EnvFilter::try_new(&args.log_level).map_err(|error| {
         anyhow!(error).context(Hint::new(
-            format!("--log-level {} is not understood", args.log_level),
+            format!("invalid --log-level {}", args.log_level),
             "use a level such as info, or filters such as warn,kv=debug",
         ))
     })

@@ -23,7 +23,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The address is reachable from other machines.
-    #[error("{address} can be reached from other machines, and nothing would be encrypted")]
+    #[error("{address} can be reached from other machines, and traffic would be unencrypted")]
     Open {
         /// The address as given.
         address: Box<str>,

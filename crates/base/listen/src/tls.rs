@@ -245,7 +245,7 @@ impl Shared {
             Ok(Some(certificates)) => {
                 let left = certificates.until.map(days_left);
                 let good = left.map_or_else(String::new, |days| format!(", valid for {days} days"));
-                tracing::info!("new certificates in {dir}{good}: they are used from now on");
+                tracing::info!("reloaded the certificates in {dir}{good}");
                 *self.certificates.write() = Arc::new(certificates);
                 *doubts = Doubts::default();
             }

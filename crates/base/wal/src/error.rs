@@ -75,8 +75,8 @@ pub enum OpenError {
     },
     /// A newer version wrote the log.
     #[error(
-        "{} has format version {found}, this program knows versions up to {known}: use the \
-         program that wrote it, or a newer one",
+        "{} has format version {found}, but this release supports up to {known}: use the \
+         release that wrote it, or a newer one",
         file.display()
     )]
     NewerVersion {
@@ -88,7 +88,7 @@ pub enum OpenError {
         known: u32,
     },
     /// An option is out of its range.
-    #[error("segments of {segment_bytes} are not possible: choose between {min} and {max}")]
+    #[error("invalid segment size {segment_bytes}: choose between {min} and {max}")]
     SegmentBytes {
         /// The requested size.
         segment_bytes: ByteSize,

@@ -80,7 +80,7 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     if let Some(look) = args.look {
         return spawn_blocking(move || look::run(look)).await?;
     }
-    let place = Place::new(&args.to.context("the place is required")?)?;
+    let place = Place::new(&args.to.context("the location is required")?)?;
     let (checked, force) = (place.clone(), args.force);
     spawn_blocking(move || checked.check(force)).await??;
     let client = args.client.connect()?;

@@ -62,7 +62,7 @@ impl ClientArgs {
             ..Options::new(&self.endpoint)
         };
         Client::new(&change(options))
-            .with_context(|| Hint::new("--endpoint can't be used", "write host:port,host:port"))
+            .with_context(|| Hint::new("invalid --endpoint", "write host:port,host:port"))
     }
 }
 

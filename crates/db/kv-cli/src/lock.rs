@@ -171,7 +171,10 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
         never = tell_who_holds(client, &args.name) => match never {},
     };
     let Some(mut lock) = taken.map_err(|failed| unanswered(&failed))? else {
-        eprintln!("the lock {:?} was not free within {}", args.name, args.wait);
+        eprintln!(
+            "the lock {:?} was not acquired within {}",
+            args.name, args.wait
+        );
         return Ok(LATE);
     };
     // A terminal sends Ctrl-C to its whole foreground process group, and only that group may read
@@ -195,7 +198,7 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
         Ok(child) => child,
         Err(error) => {
             free(lock).await;
-            eprintln!("error: the command can't be run: {error}");
+            eprintln!("error: cannot run the command: {error}");
             let is_missing = error.kind() == io::ErrorKind::NotFound;
             return Ok(if is_missing { NOT_FOUND } else { NOT_RUN });
         }

@@ -57,7 +57,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
     let best = survivors
         .iter()
         .max_by_key(|it| it.last())
-        .ok_or_else(|| anyhow!("no directory of a node was given"))?;
+        .ok_or_else(|| anyhow!("no data directory was given"))?;
     let (node, dir) = (best.node(), best.dir().to_path_buf());
     let lost: Vec<_> = best.members().iter().filter(|it| **it != node).collect();
     let lost = lost.iter().map(|node| node.get().to_string());
@@ -120,8 +120,8 @@ fn nodes_in(dir: &Path) -> Vec<PathBuf> {
 fn check(survivors: &[Survivor], force: bool) -> Result<()> {
     let Some(first) = survivors.first() else {
         bail!(Hint::new(
-            "there is no node's data",
-            "name the data directories of the nodes that are left"
+            "no node data was found",
+            "name the data directories of the surviving nodes"
         ));
     };
     if let Some(other) = survivors.iter().find(|it| it.cluster() != first.cluster()) {
@@ -171,7 +171,7 @@ fn warning(revived: &Revived, lost: &str) -> String {
     let mut text = "WARNING: WRITES MAY BE MISSING.\n".to_owned();
     if !lost.is_empty() {
         text.push_str(&format!(
-            "  * What the other nodes ({lost}) acknowledged after revision {revision} is gone.\n"
+            "  * Writes that the other nodes ({lost}) acknowledged after revision {revision} are lost.\n"
         ));
     }
     if !revived.groups.is_empty() {
@@ -182,7 +182,7 @@ fn warning(revived: &Revived, lost: &str) -> String {
     }
     if !revived.lost.is_empty() {
         text.push_str(&format!(
-            "  * The keys of the slots {} are in none of these directories: they are gone.\n",
+            "  * The keys of the slots {} are in none of these directories: they are lost.\n",
             revived.lost
         ));
     }

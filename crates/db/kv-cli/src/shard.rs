@@ -292,7 +292,7 @@ pub(crate) async fn run(args: ShardArgs) -> Result<ExitCode> {
         Command::Stay { client } => {
             let change = Change::Stay(pb::Stay {});
             let stays = committed(client.connect()?.change_shards(change, false).await)?;
-            println!("configuration {}: every slot stays", stays.number);
+            println!("configuration {}: no slot moves", stays.number);
             return Ok(ExitCode::SUCCESS);
         }
         Command::Join { join, way } => (join.change(), way),

@@ -43,8 +43,8 @@ pub(crate) async fn run(args: TxnArgs) -> Result<ExitCode> {
         _ => read_input()?,
     };
     let request = script::parse(&text_of(&bytes)?).map_err(|error| {
-        let hint = "a script is comparisons, an empty line, operations, an empty line, operations; \
-                    see kontiki txn --help";
+        let hint = "a script has comparisons, success operations and failure operations, \
+                    separated by empty lines; see kontiki txn --help";
         anyhow!(Hint::new(error, hint))
     })?;
     let client = args.client.connect()?;

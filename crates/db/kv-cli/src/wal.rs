@@ -71,8 +71,8 @@ fn check(dir: &Path) -> Result<()> {
     if torn_bytes > 0 {
         writeln!(
             out,
-            "the last {torn_bytes} bytes are of a write that was never completed or acknowledged; \
-             a start drops them"
+            "the last {torn_bytes} bytes are a torn write that was never acknowledged; the \
+             next start drops them"
         )?;
     }
     for group in groups {

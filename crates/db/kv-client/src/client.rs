@@ -682,7 +682,7 @@ async fn in_time<R>(span: Duration, answer: impl Future<Output = Answer<R>>) -> 
             Err(status)
         }
         Ok(Ok(response)) => Ok(response),
-        _ => Err(Status::deadline_exceeded("no answer in time")),
+        _ => Err(Status::deadline_exceeded("timed out")),
     }
 }
 

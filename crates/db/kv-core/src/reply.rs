@@ -140,13 +140,13 @@ pub enum ReplyError {
     TooManyLocks,
     /// The reads exceed the limit of one reply: see [`crate::limits::ANSWER_BYTES_MAX`].
     /// The command's neighbours were executed all the same.
-    #[error("the answer exceeds 32 MiB: read less at once")]
+    #[error("the reply exceeds 32 MiB: read less at once")]
     AnswerTooLarge,
     /// The group does not serve the key's slot.
     #[error("the key is moving to another group: try again")]
     Elsewhere,
     /// A cross-shard transaction has locked the key.
-    #[error("a transaction holds the key: try again")]
+    #[error("a transaction has locked the key: try again")]
     Held,
     /// The command needs slot locks, which some node of the cluster does not support yet.
     #[error("this command cannot span shards until every node is upgraded")]

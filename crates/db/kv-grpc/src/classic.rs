@@ -30,9 +30,7 @@ impl pb::classic_server::Classic for ClassicService {
     ) -> Result<Response<pb::ServeClientReply>, Status> {
         let (metadata, extensions, body) = request.into_parts();
         let asked = parse(&body.request).ok_or_else(|| {
-            Status::invalid_argument(
-                "the request is not understood; write SET key value or GET key",
-            )
+            Status::invalid_argument("invalid request; write SET key value or GET key")
         })?;
         if !self.kv.handle.monitor().is_leading() {
             return Ok(Response::new(self.reply(None)));

@@ -14,7 +14,7 @@ pub(super) async fn within<T>(
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<Response<T>, Status> {
     let late = || {
-        let message = "the outcome is unknown: the deadline passed before there was an answer";
+        let message = "the outcome is unknown: the deadline passed before the reply";
         failed(Code::DeadlineExceeded, message, OUTCOME_UNKNOWN)
     };
     in_time(metadata, work, late).await

@@ -67,7 +67,7 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 #[derive(Debug, Error)]
 pub enum GrpcError {
     /// The gRPC reflection descriptors are invalid: a build error.
-    #[error("the reflection service could not be made")]
+    #[error("cannot build the gRPC reflection service")]
     Reflection(#[source] tonic_reflection::server::Error),
     /// Serving failed.
     #[error("the gRPC listener failed")]

@@ -127,7 +127,7 @@ fn line(line: &LineStatus, text: &mut Exposition) {
         (
             "kontiki_line_answers_dropped_total",
             "counter",
-            "Answers dropped because a client did not read them.",
+            "Replies dropped because a client did not read them.",
             line.answers_dropped,
         ),
     ] {
@@ -203,11 +203,7 @@ fn node(status: &NodeStatus, policy: &str, text: &mut Exposition) {
         text.one(&format!("kontiki_{name}"), "gauge", help, value);
     }
     let name = "kontiki_raft_role";
-    text.head(
-        name,
-        "gauge",
-        "The role this node plays: 1 for the one it has.",
-    );
+    text.head(name, "gauge", "1 for this node's current Raft role.");
     text.sample(name, &format!("role=\"{}\"", status.role.name()), 1);
     let name = "kontiki_raft_lease_policy";
     text.head(name, "gauge", "1 for the lease policy in force.");

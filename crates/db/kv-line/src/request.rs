@@ -30,7 +30,7 @@ pub(super) enum Request<'a> {
 pub(super) enum Nonsense {
     #[error("it is empty")]
     Empty,
-    #[error("no such request; there are Put, Get, Delete and Update, each followed by a colon")]
+    #[error("unknown request; use Put, Get, Delete or Update, followed by a colon")]
     Unknown,
     #[error("Put takes a key and a value, so the line has two colons")]
     Put,
@@ -52,7 +52,7 @@ pub(super) enum Nonsense {
     Unfinished,
     /// An HTTP request. A web page can make a browser send one to its victim's port, with commands
     /// in the body.
-    #[error("this is no web server")]
+    #[error("this port does not serve HTTP")]
     Http,
 }
 

@@ -227,7 +227,7 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
     // lines.
     let version = value("kontiki", "expected `kontiki` and the layout's version")?;
     let Ok(version @ (LAYOUT_VERSION | LAYOUT_VERSION_WITH_LEVELS)) = version.parse() else {
-        let what = "another program version's layout, use that version";
+        let what = "unsupported layout version: use the release that wrote it";
         return Err(malformed(1, what));
     };
     let cluster = value("cluster", "expected `cluster` and 16 hexadecimal digits")?;

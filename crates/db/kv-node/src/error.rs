@@ -44,7 +44,7 @@ pub enum StartError {
         dir: PathBuf,
     },
     /// A metadata file of the directory is malformed.
-    #[error("{} line {line} is not understood: {what}; restore the file from a backup of this node", file.display())]
+    #[error("{} line {line} is invalid: {what}; restore the file from a backup of this node", file.display())]
     Malformed {
         /// The file.
         file: PathBuf,
@@ -75,7 +75,7 @@ pub enum StartError {
     LogWrite(#[from] wal::WalError),
     /// A membership in the log cannot be decoded.
     #[error(
-        "the log holds a membership that this program does not understand: use the program that wrote it, or a newer one"
+        "the log holds a membership that this release cannot decode: use the release that wrote it, or a newer one"
     )]
     Membership,
     /// The log and the state machine are inconsistent.

@@ -138,10 +138,7 @@ fn write(queue: &Queue, mut file: TraceFile, mut narrator: Narrator) {
         }
         if dropped > 0 {
             // Writing to a string can't fail.
-            let _ = writeln!(
-                text,
-                "({dropped} events came too fast and are missing here)"
-            );
+            let _ = writeln!(text, "({dropped} events were dropped here)");
         }
         if let Err(error) = written.and_then(|()| file.write(&mut text)) {
             let path = file.path.display();
@@ -226,7 +223,7 @@ mod tests {
         write(&queue, file, Narrator::new(NodeId::new(1)));
         let text = fs::read_to_string(&path).unwrap();
         assert_eq!(text.lines().count(), RECORDS_MAX + 1);
-        assert!(text.ends_with("\n(3 events came too fast and are missing here)\n"));
+        assert!(text.ends_with("\n(3 events were dropped here)\n"));
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub enum ProposeError {
         hint: Option<NodeId>,
     },
     /// The payload exceeds the entry size limit.
-    #[error("{bytes} bytes are more than the {bytes_max} an entry may have")]
+    #[error("an entry of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
         /// Its size in bytes.
         bytes: usize,
@@ -22,7 +22,7 @@ pub enum ProposeError {
         bytes_max: usize,
     },
     /// The limit on uncommitted bytes is reached.
-    #[error("{bytes} bytes of proposals wait for a quorum, {bytes_max} are allowed: try again")]
+    #[error("{bytes} bytes of proposals are uncommitted, and the limit is {bytes_max}: try again")]
     Overloaded {
         /// The bytes of uncommitted entries.
         bytes: usize,
@@ -63,7 +63,9 @@ pub enum MembershipError {
     #[error("an earlier membership change is still in progress: try again")]
     InProgress,
     /// The learner lags too far to be promoted.
-    #[error("{id} lacks {lag} entries, {lag_max} are allowed: try again when it has caught up")]
+    #[error(
+        "{id} lags by {lag} entries, and the limit is {lag_max}: try again when it has caught up"
+    )]
     LearnerBehind {
         /// The learner.
         id: NodeId,
@@ -110,7 +112,7 @@ pub enum ReadError {
     #[error("no leader is known: try again")]
     NoLeader,
     /// Too many reads are pending.
-    #[error("{count} reads wait for a quorum already: try again")]
+    #[error("{count} reads are already waiting for a quorum: try again")]
     Overloaded {
         /// The number of pending reads.
         count: usize,

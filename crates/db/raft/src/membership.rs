@@ -222,7 +222,7 @@ pub enum ChangeError {
     #[error("node id 0 is reserved")]
     ZeroId,
     /// Too many members.
-    #[error("{count} members are more than the {count_max} a group may have")]
+    #[error("{count} members exceed the limit of {count_max} per group")]
     TooMany {
         /// The resulting number of members.
         count: usize,

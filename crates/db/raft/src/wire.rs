@@ -74,7 +74,7 @@ pub enum DecodeError {
     #[error("the message ends too early")]
     Truncated,
     /// An unsupported format version.
-    #[error("format version {found} is not known")]
+    #[error("unsupported format version {found}")]
     Version {
         /// The version found.
         found: u8,

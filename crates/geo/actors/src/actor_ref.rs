@@ -189,7 +189,7 @@ impl<M> fmt::Display for TellError<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Full(_) => "the mailbox is full",
-            Self::Ended(_) => "the actor has ended",
+            Self::Ended(_) => "the actor has stopped",
         })
     }
 }
@@ -200,7 +200,7 @@ impl<M> core::error::Error for TellError<M> {}
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AskError {
     /// The actor has ended without reading the request.
-    #[error("the actor has ended")]
+    #[error("the actor has stopped")]
     Ended,
     /// The actor dropped the request, or ended while handling it.
     #[error("the actor did not reply")]

@@ -140,7 +140,7 @@ impl<M: Wire> Target for ActorRef<M> {
         match M::decode(body).map(|message| self.tell(message)) {
             Ok(Ok(())) => Delivered::Yes,
             Ok(Err(TellError::Full(_))) => Delivered::Full,
-            Ok(Err(TellError::Ended(_))) => Delivered::Lost("the actor has ended".to_owned()),
+            Ok(Err(TellError::Ended(_))) => Delivered::Lost("the actor has stopped".to_owned()),
             Err(error) => Delivered::Lost(error),
         }
     }

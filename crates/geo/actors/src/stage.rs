@@ -82,7 +82,7 @@ impl Stage {
                 return;
             }
         }
-        panic!("the actors found no end in {steps_max} steps");
+        panic!("the actors did not become idle within {steps_max} steps");
     }
 
     /// The time of the next timer.

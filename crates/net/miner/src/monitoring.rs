@@ -42,7 +42,7 @@ pub(crate) fn metrics(pool: &Pool) -> Exposition {
         ("ranges_assigned_total", "Ranges assigned to workers.", counters.assigned),
         ("ranges_hedged_total", "Late ranges hedged to another worker.", counters.hedged),
         ("results_accepted_total", "Results accepted.", counters.accepted),
-        ("workers_caught_total", "Workers caught with a wrong result.", counters.caught),
+        ("workers_caught_total", "Workers that returned a wrong result.", counters.caught),
     ];
     for (name, help, value) in counts {
         text.value(&format!("kontiki_miner_{name}"), help, value);

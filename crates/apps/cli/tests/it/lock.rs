@@ -141,7 +141,7 @@ fn a_lock_that_is_taken_is_waited_for_and_freed_by_a_signal() {
     shell.wait_for("began");
     let (code, _, errors) = shell.run(&["lock", "l", "--wait", "0s", "--", "true"]);
     assert_eq!(code, Some(124), "{errors}");
-    assert!(errors.contains("was not free within 0ms"), "{errors}");
+    assert!(errors.contains("was not acquired within 0ms"), "{errors}");
     let began = Instant::now();
     let (code, ..) = shell.run(&["lock", "l", "--wait", "300ms", "--", "true"]);
     assert_eq!(code, Some(124));

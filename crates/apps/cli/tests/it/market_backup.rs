@@ -78,7 +78,11 @@ fn restored(dir: &Path) -> Market {
     let (code, text) = run(dir, &["restore", "shop.backup", "--data-dir", "new"]);
     assert_eq!(code, 0, "{text}");
     let market = Market::start(kontiki(dir, &["serve", "--data-dir", "new"]));
-    assert!(market.run(dir, &["audit"]).contains("no inconsistency found"));
+    assert!(
+        market
+            .run(dir, &["audit"])
+            .contains("no inconsistency found")
+    );
     market
 }
 

@@ -69,16 +69,16 @@ fn news_come_at_once_through_nginx() {
     let seller = join(&mut browser, &shop, "Oak & Co");
     browser.go(&seller, &format!("{shop}/desk"));
     browser.press(&seller, "Open my shop", 1);
-    browser.see(&seller, "Sell something");
+    browser.see(&seller, "List an item");
     let lamp = [("name", "Lamp"), ("price", "12"), ("quantity", "5")];
     browser.fill(&seller, &lamp);
-    browser.press(&seller, "Put it on sale", 1);
+    browser.press(&seller, "Publish the listing", 1);
     browser.see(&seller, "5 left");
     let news = browser.tab(&seller.person, &format!("{shop}/news"));
     let buyer = join(&mut browser, &shop, "Anna");
     // Item 1 belongs to the stream test.
     browser.go(&buyer, &format!("{shop}/items/2"));
-    browser.press(&buyer, "Put into the cart", 1);
+    browser.press(&buyer, "Add to cart", 1);
     browser.see(&buyer, "Order now");
     browser.fill(&buyer, &crate::shop::ADDRESS);
     browser.press(&buyer, "Order now", 1);

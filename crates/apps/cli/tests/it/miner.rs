@@ -172,8 +172,14 @@ fn mtest_a_worker_that_lost_its_server_exits() {
     assert_eq!(worker.ended(), (String::new(), Some(2)));
     let mut text = String::new();
     errors.read_to_string(&mut text).unwrap();
-    assert!(text.contains("is unreachable: trying again for 0.2 s\n"), "{text}");
-    assert!(text.contains("because: the server is unreachable\n"), "{text}");
+    assert!(
+        text.contains("is unreachable: trying again for 0.2 s\n"),
+        "{text}"
+    );
+    assert!(
+        text.contains("because: the server is unreachable\n"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -21,7 +21,7 @@ pub(crate) fn serve(dir: &std::path::Path, market: &str, web: &str) -> Process {
 pub(crate) fn join(browser: &mut Chromium, shop: &str, name: &str) -> crate::chromium::Tab {
     let tab = browser.person(&format!("{shop}/sign-up"));
     browser.fill(&tab, &[("name", name), ("password", "long enough")]);
-    browser.press(&tab, "Join", 1);
+    browser.press(&tab, "Sign up", 1);
     browser.see(&tab, "Orders");
     tab
 }
@@ -39,14 +39,14 @@ fn people_sell_buy_once_and_hear_of_it_in_a_browser_while_the_server_is_killed()
     let seller = join(&mut browser, &shop, "Oak & Co");
     browser.go(&seller, &format!("{shop}/desk"));
     browser.press(&seller, "Open my shop", 1);
-    browser.see(&seller, "Sell something");
+    browser.see(&seller, "List an item");
     let lamp = [
         ("name", "Desk <b>lamp</b>"),
         ("price", "12,50"),
         ("quantity", "5"),
     ];
     browser.fill(&seller, &lamp);
-    browser.press(&seller, "Put it on sale", 1);
+    browser.press(&seller, "Publish the listing", 1);
     browser.see(&seller, "5 left");
     // The seller's second tab stays open from here on.
     let news = browser.tab(&seller.person, &format!("{shop}/news"));
@@ -56,11 +56,11 @@ fn people_sell_buy_once_and_hear_of_it_in_a_browser_while_the_server_is_killed()
     browser.see(&buyer, "Desk <b>lamp</b>");
     for left in [4, 3] {
         browser.go(&buyer, &format!("{shop}/items/1"));
-        browser.press(&buyer, "Put into the cart", 1);
+        browser.press(&buyer, "Add to cart", 1);
         browser.see(&buyer, "Order now");
         browser.fill(&buyer, &ADDRESS);
         browser.press(&buyer, "Order now", 3);
-        browser.see(&buyer, "It is yours.");
+        browser.see(&buyer, "Order confirmed.");
         browser.see(
             &news,
             &format!("Anna bought 1 \u{d7} Desk <b>lamp</b>, {left} left"),
@@ -102,7 +102,7 @@ fn a_variant_is_bought_with_shipping_then_tracked_refunded_and_exported() {
     let buyer = join(&mut browser, &shop, "Anna");
     browser.go(&buyer, &format!("{shop}/?q=LS-M"));
     follow(&mut browser, &buyer, ".card a");
-    browser.press(&buyer, "Put into the cart", 1);
+    browser.press(&buyer, "Add to cart", 1);
     browser.see(&buyer, "Choose a country");
     browser.fill(&buyer, &ADDRESS);
     browser.fill(&buyer, &[("coupon", "loom10")]);
@@ -122,10 +122,10 @@ fn a_variant_is_bought_with_shipping_then_tracked_refunded_and_exported() {
     browser.go(&admin, &format!("{shop}/admin/orders"));
     follow(&mut browser, &admin, "main .name");
     browser.fill(&admin, &[("carrier", "Post"), ("number", "1Z")]);
-    browser.press(&admin, "I have sent it", 1);
+    browser.press(&admin, "Mark as shipped", 1);
     browser.see(&admin, "Tracking: Post 1Z");
     browser.fill(&admin, &[("amount", "2.50")]);
-    browser.press(&admin, "Make the refund", 2);
+    browser.press(&admin, "Issue the refund", 2);
     browser.see(&admin, "Total $60");
 
     let export = kontiki(dir.path(), &["orders", "--market", &market]).output();

@@ -83,9 +83,15 @@ fn every_listener_trusts_only_its_own_ca() {
     let (began, timeout) = (Instant::now(), format!("--timeout={}", DEADLINE.as_secs()));
     for (tls, trouble) in [
         (vec![], "speaks TLS only"),
-        (vec![flag(&others.authority())], "a CA that is not in ca.crt"),
+        (
+            vec![flag(&others.authority())],
+            "a CA that is not in ca.crt",
+        ),
         // A certificate that the node does not trust fails the connection.
-        (vec![flag(&others.client("ann"))], "a CA that is not in ca.crt"),
+        (
+            vec![flag(&others.client("ann"))],
+            "a CA that is not in ca.crt",
+        ),
     ] {
         let tls: Vec<_> = tls.iter().map(String::as_str).collect();
         let output = put(&all, &[&tls[..], &[&timeout]].concat());
@@ -184,7 +190,7 @@ fn certificates_that_are_no_good_are_refused_at_the_start() {
         &format!("--ca={}", ours.authority().display()),
     ]);
     assert!(
-        said(&output).contains("has an authority already"),
+        said(&output).contains("already has a CA"),
         "{}",
         said(&output)
     );
@@ -205,7 +211,7 @@ fn a_renewed_certificate_is_taken_without_a_restart() {
     get();
     ours.node("node");
     wait_until("the new one is used", || {
-        log().contains("new certificates in")
+        log().contains("reloaded the certificates in")
     });
     get();
     // Another node's private key.

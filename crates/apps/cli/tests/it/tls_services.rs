@@ -43,7 +43,10 @@ fn jobs_run_over_tls_and_a_refused_client_is_told_why_at_once() {
     };
     for (tls, trouble) in [
         (vec![], "speaks TLS only"),
-        (vec![flag(&others.authority())], "a CA that is not in ca.crt"),
+        (
+            vec![flag(&others.authority())],
+            "a CA that is not in ca.crt",
+        ),
     ] {
         let tls: Vec<_> = tls.iter().map(String::as_str).collect();
         let output = submit(&tls);

@@ -26,7 +26,7 @@ pub(super) fn quantity(text: &str) -> Result<i64, String> {
         ["000"] => {
             let thousand = format!("{first}000");
             return Err(format!(
-                "{text:?} can be {first} or {thousand}: write it without a point"
+                "{text:?} could mean {first} or {thousand}: write it without a point"
             ));
         }
         [] => first.to_owned(),
@@ -155,7 +155,7 @@ mod tests {
             ("-1", "\"-1\" is not"),
             ("1.5", "\"1.5\" is not"),
             ("1.2E+05", "a spreadsheet has shortened \"1.2E+05\""),
-            ("1.000", "can be 1 or 1000"),
+            ("1.000", "could mean 1 or 1000"),
             ("99999999999999999999", "is not a quantity"),
         ] {
             let error = quantity(text).unwrap_err();

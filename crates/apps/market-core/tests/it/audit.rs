@@ -84,19 +84,19 @@ fn ten_planted_errors_are_found() {
             "market/{order.",
             "\"minor\":1800",
             "\"minor\":1700",
-            "1700 taken",
+            "1700 charged",
         ),
         (
             "market/{order.",
             "\"price\":1000",
             "\"price\":900",
-            "1800 were taken",
+            "1800 was charged",
         ),
         (
             "market/{order.",
             "\"request\":\"a\"",
             "\"request\":\"b\"",
-            "request key",
+            "idempotency key",
         ),
         ("market/{inbox.", "\"last\":1", "\"last\":2", "not 1 to 2"),
         (
@@ -127,7 +127,7 @@ fn ten_planted_errors_are_found() {
             "market/{wishing.",
             "c:127.0.0.1:1",
             "c:127.0.0.1:2",
-            "wish for it",
+            "wish list index",
         ),
     ] {
         let findings = plant(prefix, from, to);

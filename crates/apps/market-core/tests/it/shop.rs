@@ -363,7 +363,7 @@ fn a_coupon_takes_something_off_at_least_once_and_has_a_plain_code() {
         assert_eq!(ask(code, as_it_is, off), Ok(()), "{code}");
     }
     assert!(matches!(ask("C1", as_it_is, None), Err(Refusal::Exists(_))));
-    let plain = "a coupon's code is letters and digits";
+    let plain = "a coupon code must consist of letters and digits";
     for code in ["", " ", "a b", "a%", &format!("{long}x")] {
         let error = ask(code, as_it_is, None).unwrap_err();
         assert!(error.to_string().contains(plain), "{code}: {error}");
@@ -377,7 +377,7 @@ fn a_coupon_takes_something_off_at_least_once_and_has_a_plain_code() {
         (|it| it.least = -1, None),
     ] {
         let error = ask("new", change, off).unwrap_err();
-        assert!(error.to_string().contains("at least once"), "{error}");
+        assert!(error.to_string().contains("at least one use"), "{error}");
     }
 }
 
@@ -435,7 +435,7 @@ fn a_coupon_is_for_its_sellers_goods_in_its_currency_until_it_ends() {
     put(&mut market, anna(), book, 3).unwrap();
     let ask = |market: &mut Market, code| order(market, anna(), code, Some(code), Method::Direct);
     let error = ask(&mut market, "off").unwrap_err();
-    assert!(error.to_string().contains("too little"), "{error}");
+    assert!(error.to_string().contains("below its minimum"), "{error}");
     let error = ask(&mut market, "yen").unwrap_err();
     assert!(error.to_string().contains("another currency"), "{error}");
     put(&mut market, anna(), lamp, 2).unwrap();

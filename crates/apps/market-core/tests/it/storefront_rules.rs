@@ -367,7 +367,7 @@ fn the_audit_finds_wrong_refunds_shipping_charges_and_skus() {
             &key,
             "\"direct\"",
             "\"paid\"",
-            "costs 1750, and 0 were taken",
+            "costs 1750, but 0 was charged",
         ),
         (
             &Listing::key(&2),

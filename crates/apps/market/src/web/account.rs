@@ -51,7 +51,7 @@ fn next(fields: &Fields) -> &str {
 fn form(site: &Site, way: Way, fields: &Fields, trouble: Option<&str>) -> Markup {
     let to = next(fields);
     let (title, action, button, kind) = match way {
-        Way::Join => ("Join", "/sign-up", "Join", "new-password"),
+        Way::Join => ("Sign up", "/sign-up", "Sign up", "new-password"),
         Way::SignIn => ("Sign in", "/sign-in", "Sign in", "current-password"),
     };
     html! {
@@ -75,8 +75,8 @@ fn form(site: &Site, way: Way, fields: &Fields, trouble: Option<&str>) -> Markup
             }
             @if way == Way::SignIn && site.has_mail() { p { a href="/forgot" { "Forgot your password?" } } }
             @match way {
-                Way::Join => p { "You have an account? " a href=(format_args!("/sign-in?to={}", in_address(to))) { "Sign in" } },
-                Way::SignIn => p { "New here? " a href=(format_args!("/sign-up?to={}", in_address(to))) { "Join" } },
+                Way::Join => p { "Already have an account? " a href=(format_args!("/sign-in?to={}", in_address(to))) { "Sign in" } },
+                Way::SignIn => p { "New here? " a href=(format_args!("/sign-up?to={}", in_address(to))) { "Sign up" } },
             }
         }
     }
@@ -87,7 +87,7 @@ pub(super) async fn ask_in(State(site): State<Arc<Site>>, Asked(asked): Asked) -
 }
 
 pub(super) async fn ask_join(State(site): State<Arc<Site>>, Asked(asked): Asked) -> Page {
-    Ok(Frame::default().page("Join", &form(&site, Way::Join, &asked, None)))
+    Ok(Frame::default().page("Sign up", &form(&site, Way::Join, &asked, None)))
 }
 
 /// Completes what a guest chose before signing in: `/items/ID?add=N` or `/items/ID?wish=yes`.
@@ -101,7 +101,7 @@ async fn resume(site: &Site, session: &Session, to: &str) -> Page {
     let party = party_of(&person);
     let member = Member { party, person };
     if choice.has("add") {
-        let quantity = choice.number("add", "How many");
+        let quantity = choice.number("add", "Quantity");
         return site.add_to_cart(&member, item, quantity).await;
     }
     if choice.text("wish") == "yes" {
@@ -158,7 +158,7 @@ pub(super) async fn join(
     let (name, password) = (fields.text("name"), fields.raw("password"));
     if let Err(refusal) = check_password(password).and_then(|()| email::check(&fields)) {
         let page = form(&site, Way::Join, &fields, Some(&refusal.to_string()));
-        let mut response = Frame::default().page("Join", &page);
+        let mut response = Frame::default().page("Sign up", &page);
         *response.status_mut() = axum::http::StatusCode::UNPROCESSABLE_ENTITY;
         return Ok(response);
     }
@@ -197,22 +197,22 @@ fn account(name: &str, email: &Markup) -> Markup {
             h1 dir="auto" { (name) }
             form method="post" action="/sign-out" { button.strong { "Sign out" } }
             (email)
-            h2 { "Another password" }
+            h2 { "Change your password" }
             form.goods method="post" action="/me" {
                 input type="hidden" name="username" value=(name) autocomplete="username";
-                label { "The old one" input type="password" name="old" required autocomplete="current-password"; }
+                label { "Current password" input type="password" name="old" required autocomplete="current-password"; }
                 label {
-                    "The new one"
+                    "New password"
                     input type="password" name="new" required autocomplete="new-password" minlength=(PASSWORD_CHARS_MIN);
                 }
-                button { "Change it" }
+                button { "Change the password" }
             }
             details {
-                summary { "Remove this account" }
+                summary { "Delete this account" }
                 form.goods method="post" action="/me/remove" {
-                    p { "What you sell is taken off, and your address is forgotten. Orders stay in the books." }
+                    p { "Your listings and your address are deleted. Your orders stay in the ledger." }
                     label { "Your password" input type="password" name="password" required autocomplete="current-password"; }
-                    button { "Remove it for good" }
+                    button { "Delete permanently" }
                 }
             }
         }

@@ -29,7 +29,7 @@ const TABS: [(&str, &str); 7] = [
     ("/admin/coupons", "Coupons"),
     ("/admin/queues", "Queues"),
     ("/admin/settings", "Settings"),
-    ("/books", "Books"),
+    ("/books", "Ledger"),
 ];
 
 pub(super) fn routes() -> Router<Arc<Site>> {

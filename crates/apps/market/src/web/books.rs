@@ -30,24 +30,24 @@ pub(super) async fn show(
     let sums = if asked.has("audit") {
         site.sums().await?
     } else {
-        html! { p { a.button href="/books?audit=yes" { "Recompute everything" } } }
+        html! { p { a.button href="/books?audit=yes" { "Run an audit" } } }
     };
     let main = html! {
         (tabs("/books"))
-        h1 { "Books" }
+        h1 { "Ledger" }
         (sums)
         form.filters action="/books" {
             label { "Date " input type="date" name="date" value=(date); }
             button { "Show" }
         }
-        @if entries.is_empty() { p.empty { "Nothing moved." } }
+        @if entries.is_empty() { p.empty { "No stock movements." } }
         ol.ledger { @for entry in &entries { li dir="auto" { (entry) } } }
         @if entries.len() == SHOWN_MAX {
-            p.quiet { "These are the first " (SHOWN_MAX) "; all of them: kontiki market log " (date) }
+            p.quiet { "Showing the first " (SHOWN_MAX) ". For all entries, run: kontiki market log " (date) }
         }
     };
     let frame = site.frame(&member.visitor()).await?;
-    Ok(frame.page("Books", &main))
+    Ok(frame.page("Ledger", &main))
 }
 
 impl Site {
@@ -73,7 +73,7 @@ impl Site {
                 (report.items) " items, " (report.orders) " orders. " (report.listed) " units listed = "
                 (report.sold) " sold + " (report.stock) " in stock."
             }
-            @if report.findings.is_empty() { p.notice { "Everything fits." } }
+            @if report.findings.is_empty() { p.notice { "No inconsistency found." } }
             ul { @for finding in &report.findings { li.out dir="auto" { (finding) } } }
         })
     }

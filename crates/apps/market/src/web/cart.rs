@@ -63,7 +63,7 @@ pub(super) async fn change(
     fields: Fields,
 ) -> Page {
     let id = fields.id("item")?;
-    let quantity = fields.number("quantity", "How many");
+    let quantity = fields.number("quantity", "Quantity");
     let is_added = !fields.has("in-cart") && quantity != Ok(0);
     let Some(member) = visitor.member() else {
         let choice = format!("/items/{id}?add={}", in_address(fields.text("quantity")));
@@ -178,13 +178,13 @@ impl Site {
         let main = html! {
             h1 { "Your cart" }
             @if rows.is_empty() {
-                p.empty { "It is empty. " a href="/" { "Find something" } }
+                p.empty { "Your cart is empty. " a href="/" { "Browse items" } }
             } @else {
                 ul.lines { @for row in &rows { (self.row(row)) } }
                 @if is_dearer {
                     form.notice.apart method="post" action="/cart/agree" {
-                        p { "Something costs more than when you put it into the cart." }
-                        button.strong { "Agree with the new prices" }
+                        p { "A price has increased since you added the item to your cart." }
+                        button.strong { "Accept the new prices" }
                     }
                 } @else {
                     (self.checkout(&rows, typed, &self.quote(&member.party, &rows, typed).await?))
@@ -222,7 +222,7 @@ impl Site {
                             } @else if row.left < quantity {
                                 p.out { "Only " (row.left) " left: reduce the quantity to order." }
                             } @else if let Some(minutes) = minutes_until(until, now()) {
-                                p.quiet { "Kept for you for " (minutes) "." }
+                                p.quiet { "Reserved for " (minutes) "." }
                             } @else {
                                 p.quiet { "Your reservation has expired, but it is still in stock." }
                             }
@@ -233,7 +233,7 @@ impl Site {
                     input type="hidden" name="item" value=(item);
                     input type="hidden" name="in-cart" value="yes";
                     @if !row.is_gone() {
-                        input type="number" name="quantity" value=(quantity) min="0" required aria-label="How many";
+                        input type="number" name="quantity" value=(quantity) min="0" required aria-label="Quantity";
                         button { "Change" }
                     }
                 }
@@ -269,7 +269,7 @@ impl Site {
                     h2 { "Your order" }
                     div.filters {
                         label.wide {
-                            "Coupon, if you have one"
+                            "Coupon code (optional)"
                             input name="coupon" value=(typed.text("coupon")) maxlength="100" autocomplete="off" data-review;
                         }
                         // As the first button, it also keeps Enter from placing the order.
@@ -277,7 +277,7 @@ impl Site {
                     }
                     (quote.totals(&settings.price_note))
                     fieldset {
-                        legend { "How do you pay?" }
+                        legend { "Payment method" }
                         @for provider in providers {
                             label.choice {
                                 input type="radio" name="pay" value=(provider.name) checked[*provider.name == *chosen];

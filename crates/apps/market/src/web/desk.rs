@@ -137,7 +137,7 @@ impl Site {
             admission?;
             let main = html! {
                 h1 { "Sell" }
-                p { "Put something on sale: it takes a minute, and costs nothing." }
+                p { "Listing an item takes a minute, and is free." }
                 form method="post" action="/desk" { button.strong { "Open my shop" } }
             };
             return Ok(frame.page("Sell", &main));
@@ -164,17 +164,17 @@ impl Site {
                 p.notice { "This shop now sells only its owner\u{2019}s items. You can still complete your orders." }
             }
             section {
-                h2 { "To send" }
-                @if open.parts.is_empty() { p.quiet { "Nothing waits to be sent." } }
+                h2 { "To ship" }
+                @if open.parts.is_empty() { p.quiet { "No orders to ship." } }
                 @for part in &open.parts { (to_send(part, seller)) }
-                (more("/desk?open=", open.next, "More orders to send"))
+                (more("/desk?open=", open.next, "More orders to ship"))
             }
             (on_sale(&offers))
             (coupons::section(&coupons, self.shop.currency, fields))
             (words(&terms.unwrap_or_default(), fields.get("terms")))
             @if !done.parts.is_empty() {
                 details open[fields.has("done")] {
-                    summary { "Sent before" }
+                    summary { "Shipped" }
                     ul.lines { @for part in &done.parts { (sent(part, seller)) } }
                     (more("/desk?done=", done.next, "Earlier orders"))
                 }
@@ -218,8 +218,8 @@ fn to_send(part: &Part, seller: &Party) -> Markup {
                 input type="hidden" name="order" value=(order.id.as_str());
                 input name="carrier" placeholder="Carrier" aria-label="Carrier" maxlength="100" size="10" dir="auto";
                 input name="number" placeholder="Tracking number" aria-label="Tracking number" maxlength="100";
-                button.strong name="do" value="sent" { "I have sent it" }
-                button name="do" value="cancel" data-confirm="Cancel your part of this order?" { "I can\u{2019}t deliver it" }
+                button.strong name="do" value="sent" { "Mark as shipped" }
+                button name="do" value="cancel" data-confirm="Cancel your part of this order?" { "Cancel this order" }
             }
         }
     }
@@ -247,8 +247,8 @@ fn part_lines(part: &Part, seller: &Party) -> Markup {
 fn on_sale(page: &OfferPage) -> Markup {
     html! {
         section {
-            h2 { "On sale " span.quiet { (page.count) } }
-            p { a.button.strong href="/desk/new" { "Sell something" } }
+            h2 { "Listings " span.quiet { (page.count) } }
+            p { a.button.strong href="/desk/new" { "List an item" } }
             ul.lines {
                 @for offer in &page.offers {
                     @let item = &offer.item;
@@ -268,16 +268,16 @@ fn on_sale(page: &OfferPage) -> Markup {
 fn words(terms: &Terms, typed: Option<&str>) -> Markup {
     html! {
         section {
-            h2 { "What buyers read with their order" }
+            h2 { "Instructions for buyers" }
             form.goods method="post" action="/desk/terms" {
                 input type="hidden" name="shown" value=(terms.text);
                 label {
-                    "How to pay you, and how to reach you"
+                    "Payment and contact details"
                     textarea name="terms" rows="4" maxlength="1000" dir="auto" {
                         (typed.unwrap_or(&terms.text))
                     }
                 }
-                button { "Keep it" }
+                button { "Save" }
             }
         }
     }

@@ -99,7 +99,7 @@ impl Frame {
                     script src="/live.js" defer data-after=[self.name.as_ref().map(|_| self.last)] {}
                 }
                 body {
-                    a.skip href="#main" { "To the content" }
+                    a.skip href="#main" { "Skip to content" }
                     (self.top(&settings))
                     main #main { (main) }
                     footer {
@@ -150,19 +150,19 @@ impl Frame {
                         aria-label="Search" maxlength="200" dir="auto";
                     button { "Search" }
                 }
-                nav aria-label="Yours" {
+                nav aria-label="Your account and orders" {
                     @if let Some(name) = &self.name {
                         a href="/cart" { "Cart" (count("in-cart", self.cart)) }
-                        a href="/news" { "News" (count("news", self.news)) }
+                        a href="/news" { "Notifications" (count("news", self.news)) }
                         a href="/orders" { "Orders" }
-                        a href="/wishes" { "Wishes" }
+                        a href="/wishes" { "Wish list" }
                         @if self.is_seller || settings.owner.is_none() { a href="/desk" { "Sell" } }
                         @if self.is_admin { a href="/admin/orders" { "Admin" } }
                         a.me href="/me" dir="auto" { (name) }
                     } @else {
                         a href="/cart" { "Cart" }
                         a href="/sign-in" { "Sign in" }
-                        a.button href="/sign-up" { "Join" }
+                        a.button href="/sign-up" { "Sign up" }
                     }
                 }
             }

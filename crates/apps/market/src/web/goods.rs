@@ -66,7 +66,7 @@ pub(super) async fn catalogue(
     let settings = catalogue.settings();
     let title = match (asked.text("q"), settings.categories.named(asked.text("in"))) {
         ("", Some(category)) => settings.categories.name(category),
-        ("", None) => "Everything",
+        ("", None) => "All items",
         (words, _) => words,
     };
     let is_front = ["q", "in", "from", "to", "after"]
@@ -80,17 +80,17 @@ pub(super) async fn catalogue(
         @if products.is_empty() {
             p.empty {
                 @if !is_front {
-                    "Nothing fits. " a href="/" { "Show everything" }
+                    "No items match. " a href="/" { "Show all items" }
                 } @else {
                     "There is nothing here yet. "
                     @if visitor.party().is_some_and(|it| settings.admits(&it)) || settings.owner.is_none() {
-                        a href="/desk/new" { "Sell the first thing" }
+                        a href="/desk/new" { "List the first item" }
                     }
                 }
             }
         }
         @if found.is_near && !products.is_empty() {
-            p.quiet { "Nothing has all of these words. This comes nearest:" }
+            p.quiet { "No item matches all of these words. The closest matches:" }
         }
         (cards(&products, asked.text("q")))
         @if let Some(next) = found.next {
@@ -139,7 +139,7 @@ fn narrow(asked: &Fields, query: &Query, settings: &Settings, counts: &Counts) -
             }
         }
         details.narrow open[is_open] {
-            summary { "Price and order" }
+            summary { "Filter and sort" }
             form action="/" {
                 input type="hidden" name="q" value=(asked.text("q"));
                 input type="hidden" name="in" value=(asked.text("in"));
@@ -263,7 +263,7 @@ impl Site {
                         (wish_button(id, is_wished))
                     }
                     @if !item.gone && (is_mine || is_admin) {
-                        p { a.button href=(format_args!("/desk/items/{id}")) { "Change it" } }
+                        p { a.button href=(format_args!("/desk/items/{id}")) { "Edit the listing" } }
                         p { a.button href=(format_args!("/desk/items/{id}/pictures")) { "Pictures" } }
                     }
                     @if !listing.sku.is_empty() { p.quiet { "SKU " bdi { (listing.sku) } } }
@@ -279,7 +279,7 @@ impl Site {
                 }
                 @if !item.description.is_empty() {
                     section {
-                        h2 { "About it" }
+                        h2 { "Description" }
                         p.text dir="auto" { (item.description) }
                     }
                 }
@@ -307,16 +307,16 @@ fn options(variants: &[Offer], current: u64) -> Markup {
 fn buy(id: u64, left: i64) -> Markup {
     html! {
         @if left == 0 {
-            p.out { "Sold out. Somebody may still let go of one." }
+            p.out { "Sold out. Reserved units may become available again." }
         } @else {
             form.buy method="post" action="/cart" {
                 input type="hidden" name="item" value=(id);
                 label { "How many " input type="number" name="quantity" value="1" min="1" max=(left) required; }
-                button.strong { "Put into the cart" }
+                button.strong { "Add to cart" }
             }
             p.quiet {
                 @if left <= FEW { "Only " (left) " left. " } @else { (left) " in stock. " }
-                "The cart keeps it for you for 15 minutes."
+                "Items in your cart are reserved for 15 minutes."
             }
         }
     }
@@ -327,9 +327,9 @@ fn wish_button(id: u64, is_wished: bool) -> Markup {
         form method="post" action="/wishes" {
             input type="hidden" name="item" value=(id);
             @if is_wished {
-                button name="wish" value="no" { "Take it off my wishes" }
+                button name="wish" value="no" { "Remove from wish list" }
             } @else {
-                button name="wish" value="yes" { "Tell me when it is cheaper, or back" }
+                button name="wish" value="yes" { "Add to wish list" }
             }
         }
     }
@@ -360,7 +360,7 @@ pub(super) async fn seller(
     let frame = site.frame(&visitor).await?;
     let main = html! {
         h1 dir="auto" { (seller.name()) }
-        @if page.count == 0 { p.empty { "Nothing on sale here." } }
+        @if page.count == 0 { p.empty { "This seller has no listings." } }
         (cards(&products, ""))
         (more(&link, page.next, "More"))
     };

@@ -56,12 +56,12 @@ impl Shop {
                 (text, "/desk".to_owned())
             }
             News::Returned { buyer, order } => {
-                let text = format!("{buyer} took order {order} back");
+                let text = format!("{buyer} cancelled order {order}");
                 (text, "/desk".to_owned())
             }
             News::Changed { item, price, .. } => {
                 let name = self.name_of(*item).await?;
-                (format!("{name} was changed: it costs {price}"), about(item))
+                (format!("{name} was updated: it costs {price}"), about(item))
             }
             News::Cheaper {
                 item, was, price, ..
@@ -71,7 +71,7 @@ impl Shop {
             }
             News::Back { item, price, .. } => {
                 let name = self.name_of(*item).await?;
-                (format!("{name} is there again, for {price}"), about(item))
+                (format!("{name} is back in stock, for {price}"), about(item))
             }
             News::Gone { item } => {
                 let name = self.name_of(*item).await?;
@@ -103,19 +103,19 @@ pub(super) async fn list(
     }
     shop.has_heard(&member.party, last).await?;
     let main = html! {
-        h1 { "News" }
+        h1 { "Notifications" }
         @if lines.is_empty() {
-            p.empty { "Nothing yet. You will read here what happens to your orders, wishes and sales." }
+            p.empty { "Nothing yet. Updates on your orders, wish list and sales appear here." }
         }
         ul.lines #news {
             @for (at, told) in &lines {
                 li { div { a dir="auto" href=(told.page) { (told.text) } p.quiet { (date(*at)) } } }
             }
         }
-        (more("/news?from=", (older > 0).then_some(older), "Earlier news"))
+        (more("/news?from=", (older > 0).then_some(older), "Earlier notifications"))
     };
     let frame = site.frame(&member.visitor()).await?;
-    Ok(frame.page("News", &main))
+    Ok(frame.page("Notifications", &main))
 }
 
 /// A notice as sent to the page's script.
@@ -222,9 +222,9 @@ pub(super) async fn wishes(
         }
     }
     let main = html! {
-        h1 { "Your wishes" }
+        h1 { "Your wish list" }
         @if rows.is_empty() {
-            p.empty { "None yet. Open something you like: you are told when it is cheaper, or back." }
+            p.empty { "Your wish list is empty. Add an item to be notified when its price drops or it is back in stock." }
         }
         ul.lines {
             @for (wish, offer) in &rows { (row(wish.price, offer)) }
@@ -232,7 +232,7 @@ pub(super) async fn wishes(
         (more("/wishes?after=", next, "More"))
     };
     let frame = site.frame(&member.visitor()).await?;
-    Ok(frame.page("Your wishes", &main))
+    Ok(frame.page("Your wish list", &main))
 }
 
 fn row(was: Money, offer: &crate::catalogue::Offer) -> Markup {

@@ -33,7 +33,7 @@ pub(super) async fn list(
     let (orders, next) = site.orders(&member.party, from).await?;
     let main = html! {
         h1 { "Your orders" }
-        @if orders.is_empty() { p.empty { "None yet. " a href="/" { "Find something" } } }
+        @if orders.is_empty() { p.empty { "None yet. " a href="/" { "Browse items" } } }
         ul.lines {
             @for order in &orders {
                 li {
@@ -100,14 +100,14 @@ fn state(order: &Order) -> &'static str {
         return if is_full {
             "Refunded"
         } else {
-            "Sent, partly refunded"
+            "Shipped, partly refunded"
         };
     }
     match (has(PartState::Open), has(PartState::Cancelled)) {
         (true, false) => "Being prepared",
         (true, true) => "Being prepared, partly cancelled",
-        (false, false) => "Sent",
-        (false, true) => "Sent, partly cancelled",
+        (false, false) => "Shipped",
+        (false, true) => "Shipped, partly cancelled",
     }
 }
 
@@ -236,7 +236,7 @@ impl Site {
                     }
                     @if !terms.is_empty() && part != PartState::Cancelled {
                         details open[order.pay == Pay::Direct] {
-                            summary { "What the seller says to you" }
+                            summary { "The seller's instructions" }
                             p.text dir="auto" { (terms) }
                         }
                     }
@@ -244,11 +244,11 @@ impl Site {
             }
             (sums(&order))
             @if !order.address.is_empty() {
-                section { h2 { "It goes to" } (destination(&order)) }
+                section { h2 { "Delivery address" } (destination(&order)) }
             }
             @if can_be_taken_back(&order) {
                 form method="post" action=(format_args!("/orders/{id}/cancel")) {
-                    button { "Take the whole order back" }
+                    button { "Cancel the whole order" }
                 }
             }
         };
@@ -266,14 +266,14 @@ impl Site {
         }
         html! {
             @match &order.pay {
-                Pay::Direct => p.notice { "It is yours. Pay " strong { (total.to_string()) } " directly to the seller." },
-                Pay::Paid => p.notice { "It is yours, and paid." },
+                Pay::Direct => p.notice { "Order confirmed. Pay " strong { (total.to_string()) } " directly to the seller." },
+                Pay::Paid => p.notice { "Order confirmed and paid." },
                 Pay::Off => {},
                 Pay::Due { provider, until } => div.notice {
                     @if let Some(minutes) = minutes_until(*until, now()) {
-                        p { "Everything is kept for you for " (minutes) "." }
+                        p { "Your items are reserved for " (minutes) "." }
                     } @else {
-                        p { "The time to pay is over. You still can: what is gone by now is paid back." }
+                        p { "Your reservation has expired. You can still pay: items that have sold out are refunded." }
                     }
                     @if self.payments.named(provider).is_some() {
                         a.button.strong href=(format_args!("/orders/{}/pay", order.id)) { "Pay " (total.to_string()) }
@@ -295,11 +295,11 @@ fn can_be_taken_back(order: &Order) -> bool {
 
 fn part_state(order: &Order, part: PartState) -> &'static str {
     match (part, order.is_settled()) {
-        (PartState::Shipped, _) => "Sent: it is on its way.",
+        (PartState::Shipped, _) => "Shipped.",
         (PartState::Cancelled, _) => "Cancelled.",
         (PartState::Open, _) if order.is_cancelled() => "Cancelled.",
         (PartState::Open, true) => "The seller is preparing it.",
-        (PartState::Open, false) => "It waits for the payment.",
+        (PartState::Open, false) => "Awaiting payment.",
     }
 }
 
@@ -360,7 +360,7 @@ pub(super) fn part_details(order: &Order, seller: &Party) -> Markup {
         @if let Some(tracking) = order.details.tracking.get(seller) {
             p.notice {
                 "Tracking: " strong { bdi { (tracking.label()) } }
-                @if !tracking.url.is_empty() { " " a href=(tracking.url) rel="noreferrer" { "Follow the parcel" } }
+                @if !tracking.url.is_empty() { " " a href=(tracking.url) rel="noreferrer" { "Track the parcel" } }
             }
         }
     }
@@ -370,12 +370,12 @@ fn sums(order: &Order) -> Markup {
     let taken = order.payments.iter();
     html! {
         @if let Some(coupon) = &order.coupon { p.quiet { "With coupon " (coupon) } }
-        p.total { "Together " strong { (amount(order)) } }
+        p.total { "Total " strong { (amount(order)) } }
         @for payment in taken {
             p.quiet {
                 (payment.amount.to_string()) " paid " (date(payment.at))
                 @if payment.back > 0 {
-                    ", " (Money::new(payment.back, payment.amount.currency).to_string()) " go back to you"
+                    ", " (Money::new(payment.back, payment.amount.currency).to_string()) " refunded"
                 }
             }
         }

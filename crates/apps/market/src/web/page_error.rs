@@ -81,7 +81,7 @@ impl PageError {
         let main = html! {
             h1 { "That did not work" }
             p.trouble role="alert" dir="auto" { (sentence(&self.reason)) }
-            p { a.button href="/" { "To the shop" } }
+            p { a.button href="/" { "Back to the shop" } }
         };
         (self.status, frame.page("That did not work", &main)).into_response()
     }

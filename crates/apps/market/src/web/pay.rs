@@ -194,7 +194,7 @@ impl Site {
         let told: Told = serde_json::from_slice(body)
             .map_err(|error| Refusal::invalid(format!("the message can't be read: {error}")))?;
         if told.amount.minor <= 0 {
-            return Err(Refusal::invalid("an amount is more than 0"));
+            return Err(Refusal::invalid("an amount must be more than 0"));
         }
         let buyer = Party::of_id(&told.buyer);
         let id = (

@@ -296,7 +296,7 @@ impl Site {
                             alt=(format_args!("Picture {number}"));
                         div { @if number == 1 { p.quiet { "Shown in lists." } } }
                         form method="post" action=(format_args!("{here}/arrange")) {
-                            @if number > 1 { button name="first" value=(picture.id) { "Make it the first" } }
+                            @if number > 1 { button name="first" value=(picture.id) { "Use as the main picture" } }
                             button name="remove" value=(picture.id) { "Remove" }
                         }
                     }

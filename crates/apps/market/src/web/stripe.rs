@@ -77,7 +77,7 @@ async fn processing(site: &Site, member: &Member, order: &OrderId) -> Page {
     let main = html! {
         h1 { (title) }
         p { "Some payment methods take a few days. You will be notified of the result; do not pay again." }
-        p { a.button href=(format_args!("/orders/{order}")) { "To your order" } }
+        p { a.button href=(format_args!("/orders/{order}")) { "View your order" } }
     };
     Ok(site.frame(&member.visitor()).await?.page(title, &main))
 }

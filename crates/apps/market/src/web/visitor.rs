@@ -227,7 +227,7 @@ impl Site {
         if found.is_ok_and(|found| found.as_ref().is_some_and(is_seller)) {
             return Ok(());
         }
-        let why = "open a shop of your own first: it is one click, under Sell";
+        let why = "open your own shop first, under Sell";
         Err(Refusal::Forbidden(why.into()))
     }
 }

@@ -347,7 +347,7 @@ async fn an_order_is_charged_shipping_tracked_refunded_in_parts_and_exported() {
         );
     }
     assert_shows(&anna.get("/news").await, "tracking: Post 1Z");
-    assert_shows(&anna.get("/orders").await, "Sent, partly refunded");
+    assert_shows(&anna.get("/orders").await, "Shipped, partly refunded");
     let page = admin
         .post("/desk/orders", &[&part[..], &refund("1", "16")].concat())
         .await

@@ -98,7 +98,7 @@ async fn an_order_page_follows_declines_shipping_and_cancellations() {
     let page = order(&mut anna, "card", "demo", "").await.to;
     for (way, text) in [
         ("decline", "You can try again."),
-        ("pay", "It is yours, and paid."),
+        ("pay", "Order confirmed and paid."),
     ] {
         let pay = link(&anna.get(&page).await, "Pay $50").unwrap();
         let checkout = anna.get(&pay).await.to;
@@ -110,7 +110,7 @@ async fn an_order_page_follows_declines_shipping_and_cancellations() {
     let sent = [("buyer", "u:Anna"), ("order", &page[8..]), ("do", "sent")];
     shop.post("/desk/orders", &sent).await;
     let desk = shop.get("/desk").await;
-    assert_shows(&desk, "Nothing waits to be sent.");
+    assert_shows(&desk, "No orders to ship.");
     assert_shows(&desk, "1 Quay\nHarbour");
 
     put(&mut anna, "1", "1").await;
@@ -174,7 +174,7 @@ async fn a_guests_choice_survives_sign_in_and_wishers_hear_when_a_hold_ends() {
     for (name, (path, choice), action, status, page, text) in [
         ("Anna", add, "/sign-up", 303, "/cart", "$20"),
         // Anna holds both: Ben is signed in and sees the refusal.
-        ("Ben", add, "/sign-up", 409, "/cart", "It is empty."),
+        ("Ben", add, "/sign-up", 409, "/cart", "Your cart is empty."),
         ("Ben", wish, "/sign-in", 303, "/wishes", "Vase"),
     ] {
         let mut guest = Browser::new(&market.web);
@@ -189,7 +189,10 @@ async fn a_guests_choice_survives_sign_in_and_wishers_hear_when_a_hold_ends() {
     guests[0].post("/cart", &remove).await;
     wait_for_news(&guests[2], "Vase is there again").await;
 
-    assert_eq!(link(&guests[0].get("/items/1").await, "Change it"), None);
+    assert_eq!(
+        link(&guests[0].get("/items/1").await, "Edit the listing"),
+        None
+    );
     let mut office = market::client::office(&market.address).unwrap();
     let name = "Anna".to_owned();
     office.appoint(AppointRequest { name }).await.unwrap();
@@ -197,7 +200,7 @@ async fn a_guests_choice_survives_sign_in_and_wishers_hear_when_a_hold_ends() {
     admin
         .post("/sign-in", &[("name", "Anna"), ("password", "long enough")])
         .await;
-    let form = link(&admin.get("/items/1").await, "Change it").unwrap();
+    let form = link(&admin.get("/items/1").await, "Edit the listing").unwrap();
     assert_eq!(admin.get(&form).await.status, 200);
     market.stop().await;
 }
@@ -232,11 +235,11 @@ async fn orders_and_news_continue_on_further_pages() {
         orders.push(order(&mut anna, &key.to_string(), "", "").await.to);
     }
     assert_eq!(
-        count_pages(&mut shop, "/desk", "More orders to send", "1 Quay").await,
+        count_pages(&mut shop, "/desk", "More orders to ship", "1 Quay").await,
         [100, 1]
     );
     assert_eq!(
-        count_pages(&mut shop, "/news", "Earlier news", "Anna bought").await,
+        count_pages(&mut shop, "/news", "Earlier notifications", "Anna bought").await,
         [100, 1]
     );
     for page in orders {
@@ -289,6 +292,6 @@ async fn the_currency_is_stored_and_each_frontend_sells_only_its_own_items() {
     let mut anna = Browser::join(&market.web, "Anna").await;
     let refused = put(&mut anna, &radio.to_string(), "1").await;
     assert_eq!(refused.status, 403);
-    assert!(!refused.text.contains("Put into the cart"));
+    assert!(!refused.text.contains("Add to cart"));
     market.stop().await;
 }

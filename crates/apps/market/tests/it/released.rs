@@ -132,7 +132,7 @@ async fn check_pages(people: &People, expected: &Value) {
         ("Bj\u{f6}rn", "/cart", "Desk lamp"),
         ("ann", "/items/1", "3.50 of 5, from 2 buyers"),
         ("ann", "/items/5", "no longer sold"),
-        ("admin", "/books?audit=yes", "Everything fits."),
+        ("admin", "/books?audit=yes", "No inconsistency found."),
         ("admin", "/admin/users", "Bj\u{f6}rn"),
         ("admin", "/admin/orders", "Desk lamp"),
         ("admin", "/admin/orders?csv=yes", "Desk lamp"),
@@ -169,7 +169,7 @@ async fn go_on(market: &Running, people: &People, expected: &Value) {
     let mut ann = people["ann"].clone();
     assert_shows(
         &ann.get(&format!("/orders/{unpaid}")).await,
-        "It is yours, and paid.",
+        "Order confirmed and paid.",
     );
 
     // Cancelling a stored order returns its coupon and removes its rating.

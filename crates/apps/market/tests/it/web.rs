@@ -306,9 +306,9 @@ async fn payments_come_once_twice_or_not_at_all() {
     assert_eq!(shop.post("/desk/coupons", &coupon).await.to, "/desk");
     let mut anna = Browser::join(&market.web, "Anna").await;
     for (way, state) in [
-        ("twice", "It is yours, and paid."),
+        ("twice", "Order confirmed and paid."),
         ("decline", "The payment was declined."),
-        ("never", "Everything is kept for you"),
+        ("never", "Your items are reserved"),
     ] {
         put(&mut anna, "1", "1").await;
         let page = order(&mut anna, way, "demo", "TEN").await.to;
@@ -328,7 +328,7 @@ async fn payments_come_once_twice_or_not_at_all() {
             assert_eq!(order.matches(" paid <time").count(), 1, "{order}");
             assert_eq!(anna.post(&format!("{page}/cancel"), &[]).await.to, page);
             let order = anna.get(&page).await.text;
-            assert!(order.contains("$9 go back to you"), "{order}");
+            assert!(order.contains("$9 refunded"), "{order}");
         }
     }
     let forged = r#"{"buyer":"Anna","order":"X","reference":"r","event":"paid","amount":{"minor":1,"currency":"USD"}}"#;
@@ -387,7 +387,7 @@ async fn a_provider_elsewhere_takes_money_and_gives_it_back() {
         anna.get(&page)
             .await
             .text
-            .contains("It is yours, and paid.")
+            .contains("Order confirmed and paid.")
     );
     anna.post(&format!("{page}/cancel"), &[]).await;
 

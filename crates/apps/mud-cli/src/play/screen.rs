@@ -124,7 +124,7 @@ fn heading(app: &App) -> Line<'_> {
         let text = "  The connection is lost. Trying again.";
         spans.push(Span::styled(text, style("bad")));
     } else if app.scroll > 0 {
-        let text = "  You read what is gone by. Esc goes back.";
+        let text = "  Scrollback. Press Esc to return.";
         spans.push(Span::styled(text, style("mine")));
     }
     Line::from(spans).style(Style::new().bg(Color::Indexed(236)).fg(Color::Indexed(252)))

@@ -52,7 +52,7 @@ pub enum StorageError {
         reason: String,
     },
     /// A file that was to be renamed is missing.
-    #[error("{name} is missing from {location}, or has another size than the job gave it")]
+    #[error("{name} is missing from {location}, or has an unexpected size")]
     Missing {
         /// The output location.
         location: String,

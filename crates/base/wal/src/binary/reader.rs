@@ -130,12 +130,13 @@ impl Wanted {
                 let body = window.bytes(body_offset, header.body_bytes as usize)?;
                 if crc32c::crc32c(body) != header.body_crc {
                     return Err(window
-                        .corrupt(offset, "a record with the right checksum")
+                        .corrupt(offset, "a record with a valid checksum")
                         .into());
                 }
-                if !self.take_from(body, span.through).ok_or_else(|| {
-                    window.corrupt(offset, "a record of entries that follow on each other")
-                })? {
+                if !self
+                    .take_from(body, span.through)
+                    .ok_or_else(|| window.corrupt(offset, "a record of consecutive entries"))?
+                {
                     return Ok(false);
                 }
             }

@@ -96,9 +96,10 @@ impl Replay {
                 .ok_or_else(|| CorruptError {
                     file: segment.path.clone(),
                     offset: at as u64,
-                    expected: "a record that this program can decode".into(),
-                    found: "one with the right checksum that it can't (from a newer version?)"
-                        .into(),
+                    expected: "a decodable record".into(),
+                    found:
+                        "one with a valid checksum and an unknown format (from a newer release?)"
+                            .into(),
                 })?;
             link = header.link;
             at += usize::try_from(header.record_bytes()).expect("inside the content");

@@ -160,7 +160,7 @@ impl<'a> Lines<'a> {
         CorruptError {
             file: self.log.path.clone(),
             offset,
-            expected: "a line with the right checksum".into(),
+            expected: "a line with a valid checksum".into(),
             found: "a damaged line".into(),
         }
     }

@@ -302,7 +302,7 @@ impl Lines {
         special_kinds: &[u8],
     ) -> Result<(), CorruptError> {
         let entry = line.entry(payloads).ok_or_else(|| {
-            let found = "one with the right checksum that the payload format can't read";
+            let found = "one with a valid checksum and an invalid payload";
             self.corrupt(
                 "an entry".to_owned(),
                 format!("{found}: {}", line.text).into(),

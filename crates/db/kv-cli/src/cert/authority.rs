@@ -49,7 +49,7 @@ impl Authority {
         ensure!(
             !path.exists() && !key_path.exists(),
             Hint::new(
-                format!("{} has an authority already", dir.display()),
+                format!("{} already has a CA", dir.display()),
                 "replacing it would invalidate its certificates; choose another --ca"
             )
         );

@@ -92,7 +92,7 @@ impl Plan {
                         old.nodes
                     ),
                     format!(
-                        "leave --nodes out, or say --nodes {}, or choose another --data-dir",
+                        "omit --nodes, pass --nodes {}, or choose another --data-dir",
                         old.nodes
                     )
                 )
@@ -223,7 +223,7 @@ fn check_ports(args: &UpArgs, count: u16) -> Result<()> {
                 Ok(_free) => {}
                 Err(listen::Error::InUse { .. }) => bail!(Hint::new(
                     format!("port {port} is in use by another program"),
-                    format!("is a cluster running already? Else choose another {flag}")
+                    format!("is a cluster already running? Otherwise choose another {flag}")
                 )),
                 Err(error) => return Err(error.into()),
             }
@@ -289,10 +289,7 @@ fn read_shape(directory: &Path) -> Result<Option<Shape>> {
         ensure!(
             shape.version == SHAPE_VERSION && (1..=NODES_MAX).contains(&shape.nodes),
             Hint::new(
-                format!(
-                    "{} is of a version that this program does not know",
-                    path.display()
-                ),
+                format!("{} has an unsupported format version", path.display()),
                 "use the version of kontiki that wrote it"
             )
         );

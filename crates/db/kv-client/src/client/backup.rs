@@ -35,7 +35,7 @@ impl Client {
     ///
     /// When no node can send one.
     pub async fn backup(&self, stale: bool) -> Result<Backup, Failed> {
-        let mut failure = Failed::new(&Status::unavailable("no node was asked"));
+        let mut failure = Failed::new(&Status::unavailable("no node was contacted"));
         for target in self.sources().await {
             let request = self.sign(BackupRequest { stale });
             match begin(&target, request).await {

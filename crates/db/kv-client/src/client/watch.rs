@@ -175,7 +175,7 @@ impl Watch {
         });
         let mut client = kv_client(target.channel.clone());
         let begun = timeout(self.client.attempt_timeout, client.watch(request)).await;
-        let response = begun.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+        let response = begun.map_err(|_| Status::deadline_exceeded("timed out"))??;
         for place in self.places.values_mut() {
             place.skip = place.known;
         }

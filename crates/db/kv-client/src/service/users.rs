@@ -118,7 +118,7 @@ impl Users {
                 Ok(Ok(None)) => {}
                 Ok(Ok(Some(refusal))) => break refusal,
                 Ok(Err(failed)) => break unknown(&failed),
-                Err(_) => break unknown(&"no answer in time"),
+                Err(_) => break unknown(&"timed out"),
             }
         };
         self.0.passes.lock().remove(&mark);

@@ -71,8 +71,8 @@ pub(crate) fn run(
                     let decoded: Option<Vec<_>> = entries.into_iter().map(decode_entry).collect();
                     let unknown = || {
                         format!(
-                            "the log of {group} from {from} holds an entry that this program does \
-                             not understand: use the program that wrote it, or a newer one"
+                            "the log of {group} from {from} holds an entry that this release \
+                             cannot decode: use the release that wrote it, or a newer one"
                         )
                     };
                     Some(decoded.ok_or_else(unknown)?)

@@ -36,7 +36,7 @@ pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
                     reason = format!("{member} knows no leader at the moment");
                 }
                 Ok(Joined::Refused { reason: text }) => reason = format!("{member}: {text}"),
-                Err(error) => reason = format!("{member} could not be asked: {error}"),
+                Err(error) => reason = format!("{member} is unreachable: {error}"),
             }
         }
         sleep(JOIN_PAUSE).await;

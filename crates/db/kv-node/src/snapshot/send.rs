@@ -25,7 +25,7 @@ pub(super) enum SendError {
     Engine(#[from] EngineError),
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("the snapshot is not kept any more")]
+    #[error("the snapshot is no longer available")]
     Gone,
 }
 

@@ -49,7 +49,7 @@ pub enum SurvivorError {
         source: wal::ReadError,
     },
     /// A newer release wrote an entry.
-    #[error("entry {index} is not understood: use the release that wrote it, or a newer one")]
+    #[error("entry {index} cannot be decoded: use the release that wrote it, or a newer one")]
     Unknown {
         /// The entry's index.
         index: LogIndex,

@@ -402,7 +402,9 @@ impl Transport {
         authorize_book(self.tls(), &book, self.inner.identity.node);
         if let Err(error) = book.save(&self.inner.book_file) {
             let file = self.inner.book_file.display();
-            tracing::warn!("could not write {file}: {error}; addresses may be old after a restart");
+            tracing::warn!(
+                "could not write {file}: {error}; addresses may be stale after a restart"
+            );
         }
         let item = self.book_item(&book, self.owner().clocks(), |_| {});
         for wanted in self.inner.links.read().values() {

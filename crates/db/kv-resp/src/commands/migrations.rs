@@ -77,7 +77,7 @@ impl Way {
         } = progress;
         let (copied, slots) = (bytes + copied, self.slots.len() as u64);
         let message = format!(
-            "{copied} of about {} bytes copied, {rate} in a second",
+            "{copied} of about {} bytes copied, {rate} per second",
             copied + left
         );
         vec![

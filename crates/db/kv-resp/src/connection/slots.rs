@@ -118,7 +118,7 @@ fn group_of(handle: &Handle, node: NodeId) -> Result<GroupId, CommandError> {
     let led = topology.and_then(|topology| topology.led_by(node).next());
     led.ok_or_else(|| {
         CommandError::new(format!(
-            "ERR node {} leads no group with slots: `kontiki shard query` shows who does",
+            "ERR node {} leads no group with slots: `kontiki shard query` shows the leaders",
             node.get()
         ))
     })

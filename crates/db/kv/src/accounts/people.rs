@@ -104,10 +104,10 @@ pub enum PeopleError {
     #[error(transparent)]
     Name(#[from] NameError),
     /// A role is invalid.
-    #[error("a person has at most {ROLES_MAX} roles, each of 1 to {ROLE_BYTES_MAX} bytes")]
+    #[error("an account has at most {ROLES_MAX} roles, each of 1 to {ROLE_BYTES_MAX} bytes")]
     Role,
     /// The kind of account is invalid.
-    #[error("a kind of people has 1 to 32 lowercase letters, digits and dashes")]
+    #[error("an account kind has 1 to 32 lowercase letters, digits and dashes")]
     Kind,
     /// The password is invalid.
     #[error("a password has 1 to {PASSWORD_BYTES_MAX} bytes")]
@@ -116,10 +116,10 @@ pub enum PeopleError {
     #[error("this name is taken")]
     Taken,
     /// The name or the password is wrong.
-    #[error("no such person, or another password")]
+    #[error("wrong name or password")]
     Refused,
     /// The token has expired or is unknown.
-    #[error("not signed in, or not any more")]
+    #[error("not signed in, or the session has expired")]
     SignedOut,
     /// No account has this name.
     #[error("no account has this name")]

@@ -128,8 +128,8 @@ async fn no_first_read_is_stale_for_a_key_that_expired_while_all_nodes_were_down
             readers.spawn(async move {
                 within("a leader", async {
                     while handle.database().read_barrier().await.is_err() {
- tokio::task::yield_now().await;
-}
+                        tokio::task::yield_now().await;
+                    }
                 })
                 .await;
                 ["session", "long"].map(|key| handle.database().view().exists(key.as_bytes()))

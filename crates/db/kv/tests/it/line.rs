@@ -126,8 +126,8 @@ async fn a_line_that_makes_no_sense_gets_one_that_says_why() {
             "Update:k:a",
             "Update takes a key, an old value and a new one",
         ),
-        ("Fetch:k", "no such request"),
-        ("hello there", "no such request"),
+        ("Fetch:k", "unknown request"),
+        ("hello there", "unknown request"),
         ("\r", "it is empty"),
         (&long, "the key is longer than 65472 bytes"),
     ];
@@ -207,7 +207,7 @@ async fn a_browser_that_was_tricked_writes_nothing() {
     client.send("POST / HTTP/1.1\r\nHost: localhost\r\n\r\nPut:k:v\n");
     assert_eq!(
         client.answer().unwrap(),
-        "ERR line 1, this is no web server"
+        "ERR line 1, this port does not serve HTTP"
     );
     assert_eq!(client.answer(), None);
     let mut client = Client::connect(frontends.line.local_addr());

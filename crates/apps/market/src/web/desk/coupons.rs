@@ -51,7 +51,7 @@ pub(in crate::web) fn row(
                 p.quiet { "Used " (coupon.used) " of " (coupon.uses_max) " times, for items of " bdi { (coupon.seller.name()) } }
             }
             @if !has_ended {
-                form method="post" action=(end_action) { button name="code" value=(code) { "End it now" } }
+                form method="post" action=(end_action) { button name="code" value=(code) { "Deactivate" } }
             }
         }
     }
@@ -63,19 +63,19 @@ pub(in crate::web) fn form(action: &str, typed: &Fields, extra: &Markup) -> Mark
     let value = |name: &str| typed.get(name).filter(|_| is_retry);
     html! {
         details open[is_retry] {
-            summary { "Make a coupon" }
+            summary { "Create a coupon" }
             form.goods method="post" action=(action) {
                 label { "Code" input name="code" value=[value("code")] required maxlength="40" autocomplete="off"; }
                 (extra)
-                label { "Takes off, such as 10% or 5.00" input name="off" value=[value("off")] required autocomplete="off"; }
-                label { "For orders of at least" input name="least" value=[value("least")] inputmode="decimal"; }
-                label { "How often in all" input type="number" name="uses" value=(value("uses").unwrap_or("100")) min="1" required; }
-                label { "How often for one buyer" input type="number" name="each" value=(value("each").unwrap_or("1")) min="1" required; }
+                label { "Discount, such as 10% or 5.00" input name="off" value=[value("off")] required autocomplete="off"; }
+                label { "Minimum order value" input name="least" value=[value("least")] inputmode="decimal"; }
+                label { "Total uses" input type="number" name="uses" value=(value("uses").unwrap_or("100")) min="1" required; }
+                label { "Uses per buyer" input type="number" name="each" value=(value("each").unwrap_or("1")) min="1" required; }
                 label {
-                    "Good for so many days"
+                    "Days of validity"
                     input type="number" name="days" value=(value("days").unwrap_or("30")) min="1" max=(DAYS_MAX) required;
                 }
-                button { "Make it" }
+                button { "Create" }
             }
         }
     }
@@ -98,7 +98,9 @@ pub(in crate::web) fn read(
         Some(percent) => {
             let percent = percent.trim().parse().ok();
             let percent = percent.filter(|percent| (1..=100).contains(percent));
-            Off::Percent(percent.ok_or_else(|| Refusal::invalid("it takes 1% to 100% off"))?)
+            Off::Percent(
+                percent.ok_or_else(|| Refusal::invalid("a discount must be from 1% to 100%"))?,
+            )
         }
         None => Off::Amount(Money::parse(off, currency)?),
     };
@@ -116,8 +118,8 @@ pub(in crate::web) fn read(
         off,
         least,
         until: Some(now().after(Duration::from_secs(days * 86_400))),
-        uses_max: count("uses", "How often in all")?,
-        buyer_uses_max: count("each", "How often for one buyer")?,
+        uses_max: count("uses", "Total uses")?,
+        buyer_uses_max: count("each", "Uses per buyer")?,
         used: 0,
         pending: Vec::new(),
     })

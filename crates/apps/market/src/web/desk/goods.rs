@@ -78,7 +78,7 @@ fn read(
                 .map_or_else(|| name.to_owned(), |_| typed.name(name)),
             category: chosen.classic(),
             description: fields.text("description").to_owned(),
-            quantity: fields.number("quantity", "How many")?,
+            quantity: fields.number("quantity", "Quantity")?,
             price: fields.money("price", currency)?,
         },
         listing: typed,
@@ -117,7 +117,7 @@ fn form(action: &str, typed: &Fields, categories: &Categories, currency: Currenc
                 label { "Variant (optional)" input name="option" value=(typed.raw("option")) maxlength="100" placeholder="M, Blue" dir="auto"; }
                 label { "SKU (optional)" input name="sku" value=(typed.raw("sku")) maxlength="100" autocomplete="off" dir="auto"; }
             }
-            button.strong { @if is_new { "Put it on sale" } @else { "Save" } }
+            button.strong { @if is_new { "Publish the listing" } @else { "Save" } }
         }
     }
 }
@@ -169,9 +169,9 @@ impl Site {
     async fn new_page(&self, member: &Member, typed: &Fields, trouble: Option<&Refusal>) -> Page {
         let settings = self.shop.catalogue.settings();
         let form = form("/desk/new", typed, &settings.categories, self.shop.currency);
-        let main = html! { h1 { "Sell something" } (form) };
+        let main = html! { h1 { "List an item" } (form) };
         let frame = self.frame(&member.visitor()).await?;
-        Ok(frame.page_with("Sell something", trouble, &main))
+        Ok(frame.page_with("List an item", trouble, &main))
     }
 
     /// Returns an item on sale that the member may edit.
@@ -183,7 +183,9 @@ impl Site {
         let offer = self.shop.catalogue.offer(id).await?;
         let offer = offer.ok_or_else(|| Refusal::no_item(id))?;
         if !member.may_change(&offer.item.seller) {
-            return Err(Refusal::Forbidden("this is another seller's".into()));
+            return Err(Refusal::Forbidden(
+                "this item belongs to another seller".into(),
+            ));
         }
         if offer.item.gone {
             let name = offer.item.name.clone();
@@ -217,26 +219,26 @@ impl Site {
         let values = typed.get("name").map_or(&stored, |_| typed);
         let action = format!("/desk/items/{id}");
         let main = html! {
-            h1 { "Change it" }
-            p { a dir="auto" href=(format_args!("/items/{id}")) { "As buyers see it" } }
+            h1 { "Edit the listing" }
+            p { a dir="auto" href=(format_args!("/items/{id}")) { "View the listing" } }
             p { a.button href=(format_args!("{action}/pictures")) { "Pictures" } }
             @if offer.left < stock {
-                p.quiet { (stock - offer.left) " of " (stock) " are in carts, or being paid." }
+                p.quiet { (stock - offer.left) " of " (stock) " are reserved in carts or unpaid orders." }
             }
             div.columns {
                 (form(&action, values, &catalogue.settings().categories, item.price.currency))
                 (variants(&offer, &all, typed))
             }
             details.apart {
-                summary { @if all.len() > 1 { "Take this variant off sale" } @else { "Take it off sale" } }
+                summary { @if all.len() > 1 { "Delist this variant" } @else { "Delist this item" } }
                 form method="post" action=(format_args!("{action}/remove")) {
-                    p { "Nobody can buy it any more, and it can't be put back." }
-                    button { "Take it off for good" }
+                    p { "It can no longer be bought. This cannot be undone." }
+                    button { "Delist permanently" }
                 }
             }
         };
         let frame = self.frame(&member.visitor()).await?;
-        Ok(frame.page_with("Change it", trouble, &main))
+        Ok(frame.page_with("Edit the listing", trouble, &main))
     }
 }
 

@@ -222,7 +222,7 @@ fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup 
             }
             (part_details(order, seller))
             p.total { "Total " strong { (money(order.refundable(seller).minor)) } }
-            @if status == Status::Open { (form(parcel(order, seller, typed, "I have sent it"))) }
+            @if status == Status::Open { (form(parcel(order, seller, typed, "Mark as shipped"))) }
             @if matches!(status, Status::Open | Status::Unpaid) {
                 details.apart {
                     summary { "Cancel" }
@@ -272,12 +272,12 @@ fn refund(order: &Order, seller: &Party, typed: &Fields) -> Markup {
             @let (name, most) = (format!("{RESTOCK}{}", line.item), line.quantity - order.returned(line.item));
             @if most > 0 {
                 label {
-                    span { "Back to stock: " bdi { (line.name) } }
+                    span { "Restock: " bdi { (line.name) } }
                     input type="number" name=(name) value=(typed.get(&name).unwrap_or("0")) min="0" max=(most);
                 }
             }
         }
         label { "Reason, shown to the buyer (optional)" input name="reason" value=(typed.text("reason")) maxlength="300" dir="auto"; }
-        button.strong name="do" value="refund" { "Make the refund" }
+        button.strong name="do" value="refund" { "Issue the refund" }
     }
 }

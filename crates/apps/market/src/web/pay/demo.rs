@@ -29,9 +29,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const WAYS: [(&str, &str); 5] = [
     ("pay", "Pay"),
     ("decline", "Decline"),
-    ("twice", "Pay, and say it twice"),
-    ("late", "Pay, and say it 20 seconds later"),
-    ("never", "Pay nothing, and say nothing"),
+    ("twice", "Pay, with a duplicate webhook"),
+    ("late", "Pay, with the webhook 20 seconds late"),
+    ("never", "Abandon the payment"),
 ];
 
 /// The demo provider. Its secret is public, because it moves no money.

@@ -79,7 +79,7 @@ pub(crate) async fn ask(
             Ok(Ok(Ok(answer))) => return Ok(answer),
             Ok(Ok(Err(refused))) => failure = refused,
             Ok(Err(error)) => failure = away(error.to_string().into()),
-            Err(_) => failure = away("it doesn't answer in time".into()),
+            Err(_) => failure = away("it timed out".into()),
         }
     }
     Err(failure)
