@@ -187,7 +187,7 @@ async fn a_guests_choice_survives_sign_in_and_wishers_hear_when_a_hold_ends() {
     }
     let remove = [("item", "1"), ("quantity", "0"), ("in-cart", "yes")];
     guests[0].post("/cart", &remove).await;
-    wait_for_news(&guests[2], "Vase is there again").await;
+    wait_for_news(&guests[2], "Vase is back in stock").await;
 
     assert_eq!(
         link(&guests[0].get("/items/1").await, "Edit the listing"),
