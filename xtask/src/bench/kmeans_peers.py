@@ -4,6 +4,7 @@ make POINTS START ROWS DIMENSION K SPREAD csv|-   writes f32 points and K of the
 sklearn|faiss POINTS START ITERATIONS       times fits; sklearn-whole and faiss-whole do one fit
 spark POINTS.csv K ITERATIONS               times Spark's, from starts of its own
 fit BINARY PACKAGE ROWS K ROUNDS            times both estimators, in turns
+exactness BINARY PACKAGE                    compares inertias with scikit-learn's in f64
 """
 
 import json
@@ -124,7 +125,28 @@ def estimators(binary: str, package: str, rows: str, k: str, rounds: str) -> dic
     }
 
 
+def exactness(binary: str, package: str) -> dict[str, float]:
+    os.environ["KONTIKI_PROGRAM"] = binary
+    sys.path.insert(0, package)
+    import kontiki
+    from sklearn import datasets
+
+    x = datasets.make_blobs(1_000_000, 16, centers=64, cluster_std=5, random_state=0)[0]
+    x, iterations = x.astype("float32"), 20
+    start = x[:64].copy()
+    ours = kontiki.KMeans(64, init=start, n_init=1, max_iter=iterations, tol=0).fit(x)
+    distances, _ = with_faiss(x, start, iterations)[1].assign(x)
+    return {
+        "sklearn f64": with_sklearn(x.astype("float64"), start.astype("float64"), iterations)[1],
+        "kontiki": float(ours.inertia_),
+        "sklearn f32": with_sklearn(x, start, iterations)[1],
+        "faiss": float(distances.sum(dtype="float64")),
+    }
+
+
 def main(command, *rest):
+    if command == "exactness":
+        return exactness(*rest)
     if command == "fit":
         return estimators(*rest)
     if command == "make":
