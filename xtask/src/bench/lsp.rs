@@ -304,18 +304,18 @@ fn table(samples: &Samples) -> Table {
     Table {
         name: "lsp",
         title: "LSP beside QUIC and TCP",
-        method: format!(
-            "`bench/link` emulates a 20 Mbit/s link between two network namespaces, with a\n\
-             50 ms round trip, a 125 kB queue and independent random loss in each\n\
-             direction. Each end is a single-threaded process. Goodput is what the\n\
-             application receives in the 8 s after the first message, including slow start.\n\
-             Messages are 16 KiB, or 500 bytes for LSP/1. Only LSP/2 and QUIC encrypt.\n\
-             Figures are medians of up to {rounds} interleaved rounds. The coursework\n\
-             figures were published for an equivalent link (window 50, 2 s epochs) and were\n\
-             not measured here."
-        ),
+        method: "\
+            `bench/link` emulates a 20 Mbit/s link between two network namespaces, with a\n\
+            50 ms round trip, a 125 kB queue and independent random loss in each\n\
+            direction. Each end is a single-threaded process. Goodput is what the\n\
+            application receives in the 8 s after the first message, including slow start.\n\
+            Messages are 16 KiB, or 500 bytes for LSP/1. Only LSP/2 and QUIC encrypt.\n\
+            Figures are medians over interleaved rounds. The coursework\n\
+            figures were published for an equivalent link (window 50, 2 s epochs) and were\n\
+            not measured here."
+            .to_owned(),
         rows,
-        command: "cargo xtask bench lsp".to_owned(),
+        command: format!("cargo xtask bench lsp --rounds {rounds}"),
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<Table> {
             .to_owned(),
         rows: vec![
             row("writes", |it| it.writes, "1/s"),
-            row("two-key transactions keys", |it| it.transfers, "1/s"),
+            row("two-key transactions", |it| it.transfers, "1/s"),
             row("rebalancing after adding a group", |it| it.rebalance, "s"),
         ],
         command: args.command_once(&[Rows::Simulated]),
