@@ -269,7 +269,7 @@ impl Site {
                     h2 { "Your order" }
                     div.filters {
                         label.wide {
-                            "Coupon code (optional)"
+                            "Coupon code"
                             input name="coupon" value=(typed.text("coupon")) maxlength="100" autocomplete="off" data-review;
                         }
                         // As the first button, it also keeps Enter from placing the order.

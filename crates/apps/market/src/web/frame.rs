@@ -153,7 +153,7 @@ impl Frame {
                 nav aria-label="Your account and orders" {
                     @if let Some(name) = &self.name {
                         a href="/cart" { "Cart" (count("in-cart", self.cart)) }
-                        a href="/news" { "Notifications" (count("news", self.news)) }
+                        a href="/news" { "Inbox" (count("news", self.news)) }
                         a href="/orders" { "Orders" }
                         a href="/wishes" { "Wish list" }
                         @if self.is_seller || settings.owner.is_none() { a href="/desk" { "Sell" } }

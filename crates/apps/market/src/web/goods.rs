@@ -311,7 +311,7 @@ fn buy(id: u64, left: i64) -> Markup {
         } @else {
             form.buy method="post" action="/cart" {
                 input type="hidden" name="item" value=(id);
-                label { "How many " input type="number" name="quantity" value="1" min="1" max=(left) required; }
+                label { "Quantity " input type="number" name="quantity" value="1" min="1" max=(left) required; }
                 button.strong { "Add to cart" }
             }
             p.quiet {

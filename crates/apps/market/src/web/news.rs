@@ -103,7 +103,7 @@ pub(super) async fn list(
     }
     shop.has_heard(&member.party, last).await?;
     let main = html! {
-        h1 { "Notifications" }
+        h1 { "Inbox" }
         @if lines.is_empty() {
             p.empty { "Nothing yet. Updates on your orders, wish list and sales appear here." }
         }
@@ -115,7 +115,7 @@ pub(super) async fn list(
         (more("/news?from=", (older > 0).then_some(older), "Earlier notifications"))
     };
     let frame = site.frame(&member.visitor()).await?;
-    Ok(frame.page("Notifications", &main))
+    Ok(frame.page("Inbox", &main))
 }
 
 /// A notice as sent to the page's script.
