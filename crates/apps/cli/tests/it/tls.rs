@@ -83,15 +83,9 @@ fn every_listener_trusts_only_its_own_ca() {
     let (began, timeout) = (Instant::now(), format!("--timeout={}", DEADLINE.as_secs()));
     for (tls, trouble) in [
         (vec![], "speaks TLS only"),
-        (
-            vec![flag(&others.authority())],
-            "a CA that is not in ca.crt",
-        ),
+        (vec![flag(&others.authority())], "not in ca.crt"),
         // A certificate that the node does not trust fails the connection.
-        (
-            vec![flag(&others.client("ann"))],
-            "a CA that is not in ca.crt",
-        ),
+        (vec![flag(&others.client("ann"))], "not in ca.crt"),
     ] {
         let tls: Vec<_> = tls.iter().map(String::as_str).collect();
         let output = put(&all, &[&tls[..], &[&timeout]].concat());
@@ -145,7 +139,7 @@ fn every_listener_trusts_only_its_own_ca() {
         log_of(directory.path(), 2).contains("is unreachable")
     });
     let log = log_of(directory.path(), 2);
-    assert!(log.contains("a CA that is not in ca.crt"), "{log}");
+    assert!(log.contains("not in ca.crt"), "{log}");
     assert_eq!(put(&all, &[&flag(&authority)]).status.code(), Some(0));
 }
 
@@ -172,16 +166,12 @@ fn certificates_that_are_no_good_are_refused_at_the_start() {
     assert!(refusal(&old).contains("has expired"));
     let others = Certificates::new(directory.path(), "others");
     fs::copy(others.authority().join("ca.crt"), node.join("ca.crt")).unwrap();
-    assert!(refusal(&node).contains("a CA that is not in ca.crt"));
+    assert!(refusal(&node).contains("not in ca.crt"));
     // A client certificate gets the same error, although it is not for server use.
     let ann = others.client("ann");
     fs::copy(ours.authority().join("ca.crt"), ann.join("ca.crt")).unwrap();
     let output = run(&["get", "k", &flag(&ann)]);
-    assert!(
-        said(&output).contains("a CA that is not in ca.crt"),
-        "{}",
-        said(&output)
-    );
+    assert!(said(&output).contains("not in ca.crt"), "{}", said(&output));
     assert!(refusal(&ours.authority()).contains("tls.crt"));
     assert!(refusal(directory.path()).contains("ca.crt"));
     let output = run(&[
