@@ -2,7 +2,7 @@
 //!
 //! A checkpoint adds the deadlines of the records that it writes to the index, and deletes those
 //! that were removed since the last one. A lazy open reads the index from its start: in the
-//! background, and before an entry is applied as far as that entry's time. So records expire at the
+//! background, and whenever an entry's sweep reaches the unread part. So records expire at the
 //! same log position as on every other replica.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,15 +102,20 @@ impl Deadlines {
         both.map(|(deadline_ms, _)| *deadline_ms).min()
     }
 
-    /// The first deadline if it is due. The index must have been read through `now_ms`.
-    pub(crate) fn first_due(&self, now_ms: u64) -> Option<&Deadline> {
-        assert!(self.are_known_through(now_ms));
-        let (first, _) = self.known.first_key_value()?;
-        (first.0 <= now_ms).then_some(first)
-    }
-
-    pub(crate) fn are_known_through(&self, time_ms: u64) -> bool {
-        self.unread_from().is_none_or(|from| from.0 > time_ms)
+    /// The first deadline if it is due. Reads as much of the index as it takes to know that.
+    pub(crate) fn first_due(
+        &mut self,
+        now_ms: u64,
+        disk: &Disk,
+    ) -> Result<Option<&Deadline>, EngineError> {
+        while let Some(from) = self.unread_from()
+            && from.0 <= now_ms
+            && self.known.first_key_value().is_none_or(|it| it.0 >= from)
+        {
+            self.read_next(disk)?;
+        }
+        let first = self.known.first_key_value().map(|(first, _)| first);
+        Ok(first.filter(|first| first.0 <= now_ms))
     }
 
     /// The keys of the loaded deadlines.

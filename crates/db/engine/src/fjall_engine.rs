@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use kv_core::machine::EXPIRE_CHUNK;
+use kv_core::machine::{EXPIRE_CHUNK, Sweep};
 use kv_core::once::answer_key;
 use kv_core::{Command, Effects, Recorded, Recording, Reply, SLOT_COUNT, SlotSet, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -264,7 +264,10 @@ impl FjallEngine {
         changes: &mut Recording,
         mut replies: Option<&mut Vec<Reply>>,
     ) -> Result<(), EngineError> {
-        let mut commands = self.begin(payload, changes)?;
+        let (mut commands, sweep) = self.begin(payload, changes)?;
+        if sweep.has_backlog() {
+            return self.run_with_backlog(commands, changes, replies);
+        }
         let wanted = replies.is_some();
         let mut chunk = Vec::with_capacity(WARM_COUNT);
         let mut located = Vec::<Option<Located<'_>>>::with_capacity(WARM_COUNT);
@@ -334,35 +337,58 @@ impl FjallEngine {
         Ok(())
     }
 
-    /// Advances the time and removes expired records. Returns the entry's commands.
+    /// Runs commands one by one, each after the expiry of the keys that it could see.
+    #[cold]
+    fn run_with_backlog(
+        &self,
+        mut commands: &[u8],
+        changes: &mut Recording,
+        mut replies: Option<&mut Vec<Reply>>,
+    ) -> Result<(), EngineError> {
+        while !commands.is_empty() {
+            let command = Command::decode(&mut commands).map_err(EngineError::Entry)?;
+            let mut state = self.state.write();
+            let reply = loop {
+                let State { machine, store, .. } = &mut *state;
+                let table = &mut Recorded {
+                    table: store,
+                    changes,
+                };
+                let expired = machine.expire_for(table, &command)?;
+                self.expired.fetch_add(expired as u64, Ordering::Relaxed);
+                if expired < EXPIRE_CHUNK {
+                    break machine.execute(table, &command, replies.is_some())?;
+                }
+                RwLockWriteGuard::bump(&mut state);
+            };
+            if let Some(replies) = &mut replies {
+                replies.push(reply);
+            }
+        }
+        Ok(())
+    }
+
+    /// Advances the time and removes expired records. Returns the entry's commands, and its
+    /// finished sweep.
     fn begin<'p>(
         &self,
         payload: &'p [u8],
         changes: &mut Recording,
-    ) -> Result<&'p [u8], EngineError> {
-        let mut state = self.state.write();
+    ) -> Result<(&'p [u8], Sweep), EngineError> {
+        let (mut state, mut sweep) = (self.state.write(), Sweep::of(payload));
         let live = &mut *state;
         live.is_applying = true;
         let commands = live.machine.begin(&live.store, payload)?;
-        while !state
-            .store
-            .deadlines
-            .are_known_through(state.machine.now_ms())
-        {
-            let store = &mut state.store;
-            store.deadlines.read_next(&store.disk)?;
-            RwLockWriteGuard::bump(&mut state);
-        }
         loop {
             let live = &mut *state;
             let mut table = Recorded {
                 table: &mut live.store,
                 changes,
             };
-            let expired = live.machine.expire(&mut table, EXPIRE_CHUNK)?;
+            let expired = live.machine.sweep(&mut table, &mut sweep)?;
             self.expired.fetch_add(expired as u64, Ordering::Relaxed);
-            if expired < EXPIRE_CHUNK {
-                return Ok(commands);
+            if sweep.is_done() {
+                return Ok((commands, sweep));
             }
             RwLockWriteGuard::bump(&mut state);
         }

@@ -77,11 +77,13 @@ impl<'a> FjallView<'a> {
         if store.has_evicted() {
             self.engine.mark_referenced(key.hash);
         }
-        // An entry advances the time, and then removes the due records in chunks, between which
-        // readers run. That can take seconds while they are on disk.
         let now_ms = self.state.machine.now_ms();
-        let is_live = |it: &Found<'_>| it.meta.expires_ms == 0 || it.meta.expires_ms > now_ms;
-        Ok(store.find(key)?.filter(|it| it.is_users() && is_live(it)))
+        Ok(store.find(key)?.filter(|it| it.is_visible(now_ms)))
+    }
+
+    /// A lower bound on the deadlines of all keys.
+    pub(crate) fn earliest_deadline(&self) -> Option<u64> {
+        self.store().deadlines.earliest_ms()
     }
 
     pub(crate) fn scan(
@@ -230,11 +232,12 @@ impl<'a> FjallView<'a> {
         &self,
         slot: u16,
         count_max: usize,
+        filter: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Vec<Bytes>, EngineError> {
         let mut keys = Vec::new();
         if slot < SLOT_COUNT {
             self.store().for_each(slot..slot + 1, &mut |key| {
-                if keys.len() < count_max {
+                if keys.len() < count_max && filter(key) {
                     keys.push(Bytes::copy_from_slice(key));
                 }
                 keys.len() < count_max

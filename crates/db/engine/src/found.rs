@@ -15,9 +15,10 @@ pub struct Found<'a> {
 }
 
 impl Found<'_> {
-    /// Whether the record is user-visible.
-    pub(crate) fn is_users(&self) -> bool {
-        !self.meta.kind.is_hidden()
+    /// Whether the record is a user's key that has not expired.
+    #[inline]
+    pub(crate) const fn is_visible(&self, now_ms: u64) -> bool {
+        !self.meta.kind.is_hidden() && !self.meta.is_due(now_ms)
     }
 }
 

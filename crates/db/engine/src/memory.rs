@@ -349,9 +349,9 @@ impl Table for Records {
         Ok(())
     }
 
-    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
-        let (deadline, key) = self.deadlines.first()?;
-        (*deadline <= now_ms).then(|| key.clone())
+    fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, EngineError> {
+        let due = self.deadlines.first().filter(|it| it.0 <= now_ms);
+        Ok(due.map(|(_, key)| key.clone()))
     }
 
     fn expire(
@@ -405,7 +405,12 @@ impl MemoryView<'_> {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
-        Ok(self.find_any(key)?.filter(Found::is_users))
+        let now_ms = self.machine().now_ms();
+        Ok(self.find_any(key)?.filter(|it| it.is_visible(now_ms)))
+    }
+
+    pub(crate) fn earliest_deadline(&self) -> Option<u64> {
+        self.state.records.deadlines.first().map(|it| it.0)
     }
 
     #[expect(
@@ -518,9 +523,11 @@ impl MemoryView<'_> {
         &self,
         slot: u16,
         count_max: usize,
+        filter: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Vec<Bytes>, EngineError> {
         Ok(self
             .slot(slot)
+            .filter(|key| filter(key))
             .take(count_max)
             .map(Bytes::copy_from_slice)
             .collect())

@@ -638,8 +638,19 @@ impl Table for Store {
         self.answers.pages > 0
     }
 
-    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
-        self.deadlines.first_due(now_ms).map(|(_, key)| key.clone())
+    fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, EngineError> {
+        // Replicas differ in which replies are recent, and must expire records in the same order.
+        if (self.recent_replies.earliest_ms()).is_some_and(|it| it <= now_ms) {
+            self.settle_answers();
+        }
+        let first = self.deadlines.first_due(now_ms, &self.disk)?;
+        Ok(first.map(|(_, key)| key.clone()))
+    }
+
+    fn expire_key(&mut self, key: Located<'_>) -> Result<Option<u64>, EngineError> {
+        let version = self.remove(key)?;
+        let version = version.ok_or_else(|| self.disk.corrupt("a deadline has no record"))?;
+        Ok(Some(version))
     }
 
     fn expire(
@@ -648,21 +659,14 @@ impl Table for Store {
         count_max: usize,
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, EngineError> {
-        if self
-            .recent_replies
-            .earliest_ms()
-            .is_some_and(|it| it <= now_ms)
-        {
-            self.settle_answers();
-        }
         for count in 0..count_max {
-            let Some(key) = self.first_due(now_ms) else {
+            let Some(key) = self.first_due(now_ms)? else {
                 return Ok(count);
             };
             let key = Located::new(&key);
-            let version = self.remove(key)?;
-            let version = version.ok_or_else(|| self.disk.corrupt("a deadline has no record"))?;
-            removed(key.bytes, key.slot, version);
+            if let Some(version) = self.expire_key(key)? {
+                removed(key.bytes, key.slot, version);
+            }
         }
         Ok(count_max)
     }

@@ -1,6 +1,7 @@
 //! Read views: the queries that a frontend may run on applied state.
 
 use core::borrow::Borrow;
+use core::cell::Cell;
 use std::borrow::Cow;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use kv_core::database::{self, Counts};
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::types::databases::{DatabaseCommand, count_reply};
 use kv_core::{
-    Batch, ClusterTime, Command, HeldLock, ListPage, ListQuery, Meta, Reply, ReplyError,
+    Batch, ClusterTime, Command, HeldLock, ListItem, ListPage, ListQuery, Meta, Reply, ReplyError,
     SLOT_COUNT, SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, glob_match,
     view,
 };
@@ -113,7 +114,7 @@ impl ReadView<'_> {
         self.machine().system()
     }
 
-    /// The number of keys.
+    /// The number of keys, including expired ones that are not removed yet.
     #[must_use]
     pub fn len(&self) -> u64 {
         if self.is_restoring() {
@@ -198,7 +199,32 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(ScanPage::default());
         }
-        delegate!(self, source => source.scan(cursor, count, filter))
+        self.unexpired(
+            filter,
+            |filter| delegate!(self, source => source.scan(cursor, count, filter)),
+        )
+    }
+
+    /// Whether keys may have expired that are still stored: see [`kv_core::machine::Sweep`].
+    fn has_backlog(&self) -> bool {
+        let earliest = delegate!(self, source => source.earliest_deadline());
+        earliest.is_some_and(|it| it <= self.now_ms())
+    }
+
+    /// Runs a search for keys with a filter that also rejects the expired ones.
+    fn unexpired<T>(
+        &self,
+        filter: &dyn Fn(&[u8]) -> bool,
+        search: impl FnOnce(&dyn Fn(&[u8]) -> bool) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        if !self.has_backlog() {
+            return search(filter);
+        }
+        let failure = Cell::new(None);
+        let found = search(&|key| {
+            filter(key) && self.exists(key).map_err(|it| failure.set(Some(it))) == Ok(true)
+        });
+        failure.into_inner().map_or(found, Err)
     }
 
     /// Records of some slots, saved replies included, from a bookmark on, up to `bytes_max` or the
@@ -377,7 +403,10 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(Vec::new());
         }
-        delegate!(self, source => source.keys(count_max, filter))
+        self.unexpired(
+            filter,
+            |filter| delegate!(self, source => source.keys(count_max, filter)),
+        )
     }
 
     /// The work that the listings and `KEYS` within some commands need in order to hold their view
@@ -417,6 +446,7 @@ impl ReadView<'_> {
             });
             if has_pattern
                 && !self.is_restoring()
+                && !self.has_backlog()
                 && let Source::Fjall(source) = &self.0
                 && let Some(keys) = source.key_snapshot()
             {
@@ -442,7 +472,12 @@ impl ReadView<'_> {
                 ..ListPage::default()
             });
         }
-        let page = delegate!(self, source => source.list(query))?;
+        let fetch = |query: &ListQuery<'_>| delegate!(self, source => source.list(query));
+        let is_live = |item: &ListItem| !item.meta.is_due(time.now_ms());
+        let mut page = fetch(query)?;
+        if !page.items.iter().all(is_live) {
+            page = ListPage::filtered(query, is_live, fetch)?;
+        }
         Ok(ListPage { time, ..page })
     }
 
@@ -455,7 +490,10 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(Vec::new());
         }
-        delegate!(self, source => source.keys_in_slot(slot, count_max))
+        self.unexpired(
+            &|_| true,
+            |filter| delegate!(self, source => source.keys_in_slot(slot, count_max, filter)),
+        )
     }
 
     /// The number of keys in a hash slot.

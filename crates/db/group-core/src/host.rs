@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use kv_core::batch::Rules;
 use kv_core::{Batch, ClusterTime, Reply};
 use raft::{Entry, Membership, TransferError};
 use stdx::{Instant, NodeId};
@@ -50,6 +51,11 @@ pub trait Host {
     /// When the state machine fails, which stops the group.
     fn apply(&mut self, entry: &Entry, replies: Option<&mut Vec<Reply>>)
     -> Result<(), Self::Error>;
+
+    /// The newest rules for entries that every member understands.
+    fn rules(&self) -> Rules {
+        Rules::LATEST
+    }
 
     /// The earliest expiry of any key or lock, in cluster time.
     fn next_deadline(&self) -> Option<u64>;

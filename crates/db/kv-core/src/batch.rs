@@ -45,10 +45,12 @@ pub enum Rules {
     First = 1,
     /// Versions never repeat, and transactions are supported.
     Versions = 2,
+    /// An entry removes a bounded number of expired records: see [`crate::machine::Sweep`].
+    BoundedExpiry = 3,
 }
 
 impl Rules {
-    /// The rules of new entries.
+    /// The newest rules that need no feature level.
     pub const LATEST: Self = Self::Versions;
 
     /// The rules with this number.
@@ -57,6 +59,7 @@ impl Rules {
         match number {
             1 => Some(Self::First),
             2 => Some(Self::Versions),
+            3 => Some(Self::BoundedExpiry),
             _ => None,
         }
     }

@@ -282,6 +282,11 @@ impl Recording {
     }
 
     fn expire(&mut self, key: &[u8], slot: u16, version: u64) {
+        self.touch(slot, key);
+        // A hidden record has version 0.
+        if version == 0 {
+            return;
+        }
         self.chains.forget(key);
         if self.tells(slot) {
             self.push(Change::Expired { key, version });
@@ -592,8 +597,16 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.has_pages()
     }
 
-    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
+    fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, Self::Error> {
         self.table.first_due(now_ms)
+    }
+
+    fn expire_key(&mut self, key: Self::Key<'_>) -> Result<Option<u64>, Self::Error> {
+        let removed = self.table.expire_key(key)?;
+        if let Some(version) = removed {
+            self.changes.expire(T::bytes(key), T::slot(key), version);
+        }
+        Ok(removed)
     }
 
     fn id_salt(&self) -> u64 {
@@ -609,10 +622,7 @@ impl<T: Table> Table for Recorded<'_, T> {
         let changes = &mut *self.changes;
         self.table
             .expire(now_ms, count_max, &mut |key, slot, version| {
-                changes.touch(slot, key);
-                if version > 0 {
-                    changes.expire(key, slot, version);
-                }
+                changes.expire(key, slot, version);
                 removed(key, slot, version);
             })
     }

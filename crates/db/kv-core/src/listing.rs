@@ -138,6 +138,19 @@ impl ListPage {
         if excluded.is_empty() || query.slot().is_some_and(|slot| !excluded.contains(slot)) {
             return fetch(query);
         }
+        Self::filtered(query, |it| !excluded.contains(hash_slot(&it.key)), fetch)
+    }
+
+    /// The page of `query` with only the `wanted` items, from as many pages as that takes.
+    ///
+    /// # Errors
+    ///
+    /// The first error of `fetch`.
+    pub fn filtered<E>(
+        query: &ListQuery<'_>,
+        wanted: impl Fn(&ListItem) -> bool,
+        mut fetch: impl FnMut(&ListQuery<'_>) -> Result<Self, E>,
+    ) -> Result<Self, E> {
         let mut limit = query.limit.max(1);
         let mut items = Vec::new();
         let mut after = query.after.map(Bytes::copy_from_slice);
@@ -149,8 +162,7 @@ impl ListPage {
             })?;
             limit = limit.max(limit.saturating_mul(2).min(LIST_ITEMS_MAX));
             after = page.items.last().map(|item| item.key.clone());
-            let wanted = |item: &ListItem| !excluded.contains(hash_slot(&item.key));
-            items.extend(page.items.into_iter().filter(wanted));
+            items.extend(page.items.into_iter().filter(&wanted));
             let whole = Self::of_items(query, &items);
             if whole.more || !page.more {
                 return Ok(whole);

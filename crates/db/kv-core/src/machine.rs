@@ -5,12 +5,13 @@
 //! records.
 //!
 //! **Time** is replicated, and every entry carries it: see [`crate::time`]. Records whose deadline
-//! is at or before that time expire before the entry's first command runs. Nothing expires between
-//! entries; the leader proposes a [`Command::Tick`] when the next deadline has passed.
+//! is at or before that time expire before any command of the entry can see them. Nothing expires
+//! between entries; the leader proposes a [`Command::Tick`] when the next deadline has passed.
 //!
 //! Commands that Redis also has follow Redis 7, with the entry's time in place of Redis's clock.
 
 mod dispatch;
+mod expiry;
 mod once;
 mod restore;
 mod shards;
@@ -21,12 +22,12 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
+pub use self::expiry::{EXPIRE_CHUNK, SWEEP_RECORDS_MIN, Sweep};
 use self::restore::Restoring;
 use self::shards::Shards;
 use crate::batch::{Rules, take_payload_header};
 use crate::collections::{is_reserved, run_length};
 use crate::command::Command;
-use crate::effects::Effect;
 use crate::execution::{Execution, overwrite};
 use crate::lock::{HeldLock, Locks, Turn};
 use crate::planted::Planted;
@@ -36,9 +37,6 @@ use crate::table::Table;
 use crate::time::ClusterTime;
 use crate::versions::Versions;
 use crate::wire::{DecodeError, put_number, take_i64, take_number, take_u8};
-
-/// The records dropped between two checks for threads that wait for the table.
-pub const EXPIRE_CHUNK: usize = 256;
 
 /// Why an entry could not be applied.
 #[derive(Debug, thiserror::Error)]
@@ -254,7 +252,7 @@ impl StateMachine {
     }
 
     /// Takes the header off an entry's payload and advances the time. Before the first command,
-    /// call [`Self::expire`] until nothing is left.
+    /// call [`Self::sweep`] until the entry's [`Sweep`] is done.
     ///
     /// # Errors
     ///
@@ -274,62 +272,6 @@ impl StateMachine {
         Ok(commands)
     }
 
-    /// Expires locks that are due, and drops up to `count_max` expired records. Returns the number
-    /// of records.
-    ///
-    /// # Errors
-    ///
-    /// When the storage fails.
-    pub fn expire<T: Table>(&mut self, table: &mut T, count_max: usize) -> Result<usize, T::Error> {
-        self.expire_restore(table)?;
-        let now_ms = self.time.now_ms();
-        while self.locks.next_end().is_some_and(|end| end <= now_ms) {
-            if let Some(passed) = Arc::make_mut(&mut self.locks).end_first(now_ms) {
-                table.emit(Effect::LockGranted(&passed));
-            }
-        }
-        let mut count = 0;
-        while count < count_max
-            && table.has_pages()
-            && let Some(key) = table.first_due(now_ms)
-        {
-            count += 1;
-            let (shards, is_restoring) = (self.shards.as_deref(), self.restoring.is_some());
-            let is_settled =
-                |key: &[u8]| !is_restoring && shards.is_none_or(|it| it.refusal_of(key).is_none());
-            let mut execution = Execution {
-                table: &mut *table,
-                time: self.time,
-                versions: &mut self.versions,
-                locks: &mut self.locks,
-                wanted: false,
-            };
-            if !execution.before_expiry(&key, &is_settled)? {
-                self.expire_key(table, &key)?;
-            }
-        }
-        Ok(count + self.expire_records(table, count_max - count)?)
-    }
-
-    /// Expires the key that [`Table::first_due`] named, and any saved replies that are due earlier.
-    fn expire_key<T: Table>(&mut self, table: &mut T, key: &[u8]) -> Result<(), T::Error> {
-        while self.expire_records(table, 1)? == 1 && table.get(table.key(key))?.is_some() {}
-        Ok(())
-    }
-
-    fn expire_records<T: Table>(
-        &mut self,
-        table: &mut T,
-        count_max: usize,
-    ) -> Result<usize, T::Error> {
-        let versions = &mut self.versions;
-        table.expire(self.time.now_ms(), count_max, &mut |_, slot, version| {
-            if let Some(versions) = versions {
-                versions.removed(slot, version);
-            }
-        })
-    }
-
     /// Applies a whole entry, and appends its replies to `replies` if that is given. An empty
     /// payload changes nothing.
     ///
@@ -341,19 +283,36 @@ impl StateMachine {
         &mut self,
         table: &mut T,
         payload: &[u8],
+        replies: Option<&mut Vec<Reply>>,
+    ) -> Result<(), ApplyError<T::Error>> {
+        self.apply_entry_with(table, payload, Sweep::of(payload), replies)
+    }
+
+    /// [`Self::apply_entry`] with a given sweep, which must be the same on every replica.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::apply_entry`].
+    pub fn apply_entry_with<T: Table>(
+        &mut self,
+        table: &mut T,
+        payload: &[u8],
+        mut sweep: Sweep,
         mut replies: Option<&mut Vec<Reply>>,
     ) -> Result<(), ApplyError<T::Error>> {
         if payload.is_empty() {
             return Ok(());
         }
         let mut commands = self.begin(table, payload)?;
-        while self
-            .expire(table, EXPIRE_CHUNK)
-            .map_err(ApplyError::Table)?
-            == EXPIRE_CHUNK
-        {}
+        while !sweep.is_done() {
+            self.sweep(table, &mut sweep).map_err(ApplyError::Table)?;
+        }
         while !commands.is_empty() {
             let command = Command::decode(&mut commands).map_err(ApplyError::Decode)?;
+            while sweep.has_backlog()
+                && (self.expire_for(table, &command)).map_err(ApplyError::Table)? >= EXPIRE_CHUNK
+            {
+            }
             let reply = self
                 .execute(table, &command, replies.is_some())
                 .map_err(ApplyError::Table)?;

@@ -148,10 +148,10 @@ impl Table for MapTable {
         Ok(())
     }
 
-    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
-        let mut records = self.0.iter();
-        let due = records.find(|(_, (meta, _))| (1..=now_ms).contains(&meta.expires_ms));
-        due.map(|(key, _)| key[..].into())
+    fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, Infallible> {
+        let due = self.0.iter().filter(|(_, (meta, _))| meta.is_due(now_ms));
+        let first = due.min_by_key(|(_, (meta, _))| meta.expires_ms);
+        Ok(first.map(|(key, _)| key[..].into()))
     }
 
     fn expire(
@@ -160,10 +160,7 @@ impl Table for MapTable {
         count_max: usize,
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, Infallible> {
-        let due = self
-            .0
-            .iter()
-            .filter(|(_, (meta, _))| meta.expires_ms != 0 && meta.expires_ms <= now_ms);
+        let due = self.0.iter().filter(|(_, (meta, _))| meta.is_due(now_ms));
         let keys: Vec<_> = due.map(|(key, _)| key.clone()).take(count_max).collect();
         for key in &keys {
             if let Some((meta, _)) = self.0.remove(key) {

@@ -1,8 +1,8 @@
 //! The storage interface of the state machine.
 //!
 //! The state machine implements all command semantics; a table only looks up, stores and deletes
-//! records. An expired record may remain until [`Table::expire`] removes it, but the state machine
-//! calls that first for every entry, so commands never see one.
+//! records. An expired record remains until the state machine removes it, which it does before
+//! any command can see it.
 
 use crate::changes::Change;
 use crate::database::{self, Counts};
@@ -194,7 +194,7 @@ pub trait Table {
 
     /// Removes up to `count_max` records whose deadline is at or before `now_ms`, and returns their
     /// number. Less than `count_max` means that none is left. `removed` is called with the key,
-    /// slot and version of each.
+    /// slot and version of each. The order must be the same on every replica.
     ///
     /// # Errors
     ///
@@ -213,10 +213,23 @@ pub trait Table {
         true
     }
 
-    /// The key that [`Self::expire`] would remove first, saved replies aside. A table that returns
-    /// none never frees the pages of collections.
-    fn first_due(&self, _now_ms: u64) -> Option<Box<[u8]>> {
-        None
+    /// The key that [`Self::expire`] would remove first. A table that returns none never frees the
+    /// pages of collections.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    fn first_due(&mut self, _now_ms: u64) -> Result<Option<Box<[u8]>>, Self::Error> {
+        Ok(None)
+    }
+
+    /// Removes one record that is due, and returns its version if it existed.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read or written.
+    fn expire_key(&mut self, key: Self::Key<'_>) -> Result<Option<u64>, Self::Error> {
+        self.remove(key)
     }
 
     /// Mixed into the ids of new collections. Only a table that does not know the version floors,

@@ -36,6 +36,15 @@ pub struct Meta {
     pub expires_ms: u64,
 }
 
+impl Meta {
+    /// Returns true if the record has a deadline, and the cluster time has reached it.
+    #[inline]
+    #[must_use]
+    pub const fn is_due(self, now_ms: u64) -> bool {
+        self.expires_ms != 0 && self.expires_ms <= now_ms
+    }
+}
+
 impl Kind {
     /// The type with this number.
     #[must_use]

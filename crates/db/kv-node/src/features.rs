@@ -149,6 +149,12 @@ impl Features {
         if self.is_founding.load(Ordering::Acquire) {
             return self.presumes(feature.level());
         }
+        self.has_enabled(feature)
+    }
+
+    /// As [`Self::supports`], but false until a new node has met its cluster.
+    #[inline]
+    pub(crate) fn has_enabled(&self, feature: Feature) -> bool {
         feature.level() <= self.enabled.load(Ordering::Acquire)
     }
 

@@ -91,7 +91,7 @@ fn data(payload: &[u8]) -> Option<(String, String)> {
 fn show_header(header: PayloadHeader) -> String {
     match header.rules {
         Rules::First => header.stamp.now_ms.to_string(),
-        Rules::Versions => format!("{}r{}", header.stamp.now_ms, header.rules as u8),
+        rules => format!("{}r{}", header.stamp.now_ms, rules as u8),
     }
 }
 

@@ -4,6 +4,7 @@ use core::convert::Infallible;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use kv_core::machine::Sweep;
 use kv_core::{
     ListPage, ListQuery, MapTable, Meta, Planted, Recorded, Recording, Reply, SlotSet,
     StateMachine, View, hash_slot,
@@ -77,7 +78,12 @@ impl Replica {
             table: &mut self.table,
             changes: &mut self.changes,
         };
-        let applied = self.machine.apply_entry(&mut table, entry, replies);
+        // There are too few keys to exhaust the real budget of a sweep.
+        let sweep = match entry.len() % 3 {
+            0 => Sweep::of(entry),
+            rest => Sweep::at_most(rest - 1),
+        };
+        let applied = (self.machine).apply_entry_with(&mut table, entry, sweep, replies);
         applied.expect("it was encoded here");
         // There are no watches.
         drop(self.changes.take());
@@ -86,7 +92,8 @@ impl Replica {
 
     /// The records that users see, in key order.
     fn records(&self) -> impl Iterator<Item = (&[u8], Meta, &[u8])> {
-        let records = self.table.0.iter().filter(|(_, it)| !it.0.kind.is_hidden());
+        let is_visible = |meta: Meta| !meta.kind.is_hidden() && !meta.is_due(self.machine.now_ms());
+        let records = self.table.0.iter().filter(move |(_, it)| is_visible(it.0));
         records.map(|(key, (meta, value))| (&key[..], *meta, &value[..]))
     }
 
@@ -123,7 +130,9 @@ impl View for Replica {
     }
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, Infallible> {
-        Ok(self.table.0.get(key).map(|(meta, value)| {
+        let is_gone = |meta: Meta| !meta.kind.is_hidden() && meta.is_due(self.machine.now_ms());
+        let record = self.table.0.get(key).filter(|it| !is_gone(it.0));
+        Ok(record.map(|(meta, value)| {
             let value = if with_value { &value[..] } else { &[] };
             (*meta, Bytes::copy_from_slice(value))
         }))

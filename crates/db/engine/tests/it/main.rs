@@ -10,6 +10,7 @@ mod compaction;
 mod crash;
 mod damage;
 mod effects;
+mod expiry;
 mod full;
 mod halt;
 mod listing;

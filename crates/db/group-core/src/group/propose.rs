@@ -1,7 +1,8 @@
 //! Turns submissions into entries: queueing, batching and rejection.
 
 use bytes::BytesMut;
-use kv_core::{Batch, begin_payload};
+use kv_core::batch::{PAYLOAD_HEADER_BYTES, PayloadHeader};
+use kv_core::{Batch, Stamp};
 use raft::{LeasePolicy, ProposeError};
 use stdx::Instant;
 
@@ -191,14 +192,19 @@ impl<H: Host> Group<H> {
     }
 
     /// Each payload has its own allocation, so the log cache's count is what it keeps alive.
-    pub(super) fn begin_payload(&self, bytes: usize) -> BytesMut {
-        let mut payload = BytesMut::with_capacity(bytes + kv_core::batch::PAYLOAD_HEADER_BYTES);
-        begin_payload(&mut payload, self.host.now_ms());
+    pub(super) fn begin_payload(&self, bytes: usize, calendar_ahead_ms: Option<i64>) -> BytesMut {
+        let mut payload = BytesMut::with_capacity(bytes + PAYLOAD_HEADER_BYTES);
+        let stamp = Stamp {
+            now_ms: self.host.now_ms(),
+            calendar_ahead_ms,
+        };
+        let rules = self.host.rules();
+        PayloadHeader { rules, stamp }.encode(&mut payload);
         payload
     }
 
     fn propose_entry(&mut self, now: Instant, waiting: &mut Vec<(H::Writer, Batch)>, bytes: usize) {
-        let mut payload = self.begin_payload(bytes);
+        let mut payload = self.begin_payload(bytes, None);
         for (_, batch) in waiting.iter() {
             payload.extend_from_slice(batch.bytes());
         }

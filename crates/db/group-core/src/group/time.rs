@@ -2,8 +2,6 @@
 
 use core::time::Duration;
 
-use bytes::BytesMut;
-use kv_core::batch::begin_payload_with_calendar;
 use kv_core::timekeeper::REPORT_PERIOD;
 use stdx::Instant;
 
@@ -24,7 +22,7 @@ impl<H: Host> Group<H> {
         if self.expiry.is_none_or(|expiry| expiry > now_ms) {
             return;
         }
-        let payload = self.begin_payload(0).freeze();
+        let payload = self.begin_payload(0, None).freeze();
         self.tick_not_before = now.after(TICK_PAUSE);
         // A refusal is fine: expiry waits for the next proposal or check.
         self.tick = self
@@ -75,14 +73,13 @@ impl<H: Host> Group<H> {
         self.host.notice(Notice::CalendarWrong {
             ahead_ms: change_ms.saturating_neg(),
         });
-        let mut payload = BytesMut::new();
-        begin_payload_with_calendar(&mut payload, self.host.now_ms(), ahead_ms);
+        let payload = self.begin_payload(0, Some(ahead_ms));
         // If it is refused, the next check tries again.
         self.raft.propose(now, payload.freeze()).is_ok() || begins
     }
 
-    /// Stops withholding reads once no key is left that expired while the node was down. Returns
-    /// whether it did.
+    /// Stops withholding reads once none can see a key that expired while the node was down.
+    /// Returns whether it did.
     pub(super) fn resume_reads(&mut self) -> bool {
         // A leader that is still replaying its log does not know all deadlines.
         let is_replaying = || self.is_leader() && !self.has_applied_floor();

@@ -192,7 +192,7 @@ impl Table for Observed {
         self.records.clear()
     }
 
-    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
+    fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, Infallible> {
         self.records.first_due(now_ms)
     }
 

@@ -30,7 +30,7 @@ const PREFIX_BYTES: usize = MAGIC.len() + 5 + 16;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// The key of a page or an alarm.
-pub(super) struct PageKey {
+pub(crate) struct PageKey {
     bytes: [u8; PREFIX_BYTES + VARINT_ROOM],
     len: usize,
 }
@@ -79,7 +79,7 @@ pub(super) fn page_key(id: &Id, page: u64) -> PageKey {
     key
 }
 
-pub(super) fn alarm_key(key: &[u8]) -> PageKey {
+pub(crate) fn alarm_key(key: &[u8]) -> PageKey {
     prefix_of(&id_of(key, xxh3_128(key)))
 }
 

@@ -33,11 +33,12 @@ impl<T: Table> Execution<'_, T> {
     }
 
     /// Prepares the expiry of a record that is due. Returns false if the caller must now expire it,
-    /// and true if it is no longer due. `is_settled` tells whether a key may be written now.
+    /// and true if it is no longer due. `is_settled` tells whether the key that owns a due
+    /// record may be written now.
     pub(crate) fn before_expiry(
         &mut self,
         key: &[u8],
-        is_settled: &dyn Fn(&[u8]) -> bool,
+        is_settled: &dyn Fn(&[u8], Meta) -> bool,
     ) -> Result<bool, T::Error> {
         let located = self.table.key(key);
         let record = self.table.get(located)?.filter(|it| {
@@ -49,7 +50,7 @@ impl<T: Table> Execution<'_, T> {
         };
         let id = id_in(key);
         let is_alarm = meta.kind == Kind::Page && id.is_none();
-        if !is_settled(if is_alarm { &value } else { key }) {
+        if !is_settled(if is_alarm { &value } else { key }, meta) {
             let expires_ms = self.time.now_ms() + POSTPONED_MS;
             self.table
                 .put(located, Meta { expires_ms, ..meta }, &value)?;

@@ -106,8 +106,8 @@ impl<T: Table> Execution<'_, T> {
         sequence: u64,
     ) -> Result<Option<Bytes>, T::Error> {
         let key = self.table.key(key);
-        let record = self.table.get(key)?;
-        let Some(record) = record.filter(|record| record.meta.kind == Kind::Answer) else {
+        let is_saved = |meta: Meta| meta.kind == Kind::Answer && !meta.is_due(self.time.now_ms());
+        let Some(record) = self.table.get(key)?.filter(|it| is_saved(it.meta)) else {
             return Ok(None);
         };
         let mut rest = record.value;

@@ -117,6 +117,11 @@ impl Shards {
         self.in_flight.is_empty() && self.parts.is_empty()
     }
 
+    /// The prepared part of a transaction.
+    pub(super) fn prepared(&self, id: &[u8]) -> Option<Transaction<'_>> {
+        self.parts.get(id).map(Held::transaction)
+    }
+
     /// The error for a command that cannot run here, if any.
     fn refusal(&self, command: &Command<'_>) -> Option<ReplyError> {
         if let Command::Put(Put { key, .. }) | Command::Get { key } = command {

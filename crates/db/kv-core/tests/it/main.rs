@@ -8,6 +8,7 @@ mod bounds;
 mod calls;
 mod changes;
 mod codec;
+mod expiry;
 mod lock_world;
 mod locks;
 mod once;

@@ -20,6 +20,8 @@ pub enum Feature {
     ReadLeases,
     /// Cross-shard transactions that record their decision in every group, as they commit.
     ParallelCommit,
+    /// Entries that remove a bounded number of expired keys.
+    BoundedExpiry,
 }
 
 impl Feature {
@@ -27,7 +29,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::ParallelCommit.level();
+    pub const LEVEL_MAX: u32 = Self::BoundedExpiry.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -38,6 +40,7 @@ impl Feature {
             Self::Collections => 4,
             Self::CommitClocks | Self::Redis8Commands | Self::ReadLeases => 5,
             Self::ParallelCommit => 6,
+            Self::BoundedExpiry => 7,
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use engine::EngineError;
 use group_core::{Host, InFlight, Leadership, Notice, Outcome};
+use kv_core::batch::Rules;
 use kv_core::{Batch, ClusterTime, Reply};
 use raft::{Committed, Entry, Membership, Payload, Raft};
 use shard_core::CONTROLLER;
@@ -15,6 +16,7 @@ use tokio::sync::oneshot;
 use crate::clock;
 use crate::config::LogFormat;
 use crate::error::{AdminError, ExecuteError, ReadError};
+use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::inheritance::Inheritance;
 use crate::node::replica::Replica;
@@ -108,6 +110,13 @@ impl Host for Shell {
         self.replica
             .engine
             .apply(entry.index, entry.term, payload, replies)
+    }
+
+    fn rules(&self) -> Rules {
+        match (self.replica.node.features).has_enabled(Feature::BoundedExpiry) {
+            true => Rules::BoundedExpiry,
+            false => Rules::LATEST,
+        }
     }
 
     fn next_deadline(&self) -> Option<u64> {

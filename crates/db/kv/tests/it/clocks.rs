@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kv::node::{ASTRAY_MS, Handle};
+use kv_core::machine::SWEEP_RECORDS_MIN;
 use kv_core::{Batch, Command, Deadline, Expiry, Put, Reply};
 use stdx::NodeId;
 
@@ -139,6 +140,41 @@ async fn no_first_read_is_stale_for_a_key_that_expired_while_all_nodes_were_down
             assert_eq!(found.map(Result::unwrap), [false, true], "{size} nodes");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_keys_that_expired_while_all_nodes_were_down_are_removed_by_many_entries() {
+    const ENTRIES: u64 = 8;
+    let mut clocks = Clocks::new(3);
+    clocks.start_all().await;
+    let handle = clocks.cluster.handle(clocks.cluster.leader().await);
+    for entry in 0..ENTRIES {
+        let mut batch = Batch::new();
+        for number in 0..SWEEP_RECORDS_MIN {
+            batch.push(&Command::Put(Put {
+                expiry: Expiry::Set(Deadline::After(600_000)),
+                ..Put::new(format!("{entry}:{number}").as_bytes(), b"")
+            }));
+        }
+        let written = within("a write", handle.database().execute(batch));
+        assert_eq!(written.await.unwrap().len(), SWEEP_RECORDS_MIN);
+    }
+    let written = handle.database().view().applied();
+    drop(handle);
+    clocks.kill_all();
+    (1..=3).for_each(|id| clocks.set(n(id), HOUR_MS));
+    clocks.start_all().await;
+    let handle = clocks.cluster.handle(clocks.cluster.leader().await);
+    assert!(!exists(&handle, "7:999").await);
+    let database = handle.database();
+    assert_eq!(database.view().keys(1, &|_| true).unwrap().len(), 0);
+    within("the removal", async {
+        while !database.view().is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+    assert!(database.view().applied() >= written.plus(ENTRIES));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

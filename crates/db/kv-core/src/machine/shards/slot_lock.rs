@@ -40,6 +40,14 @@ impl Shards {
         self.slot_locks.values().any(|it| it.slots.contains(slot))
     }
 
+    /// Whether a key's only lock is a slot lock that was taken at or after a time.
+    pub(in crate::machine) fn was_locked_after(&self, key: &[u8], time_ms: u64) -> bool {
+        let slot = hash_slot(key);
+        let lock = self.slot_locks.iter().find(|it| it.1.slots.contains(slot));
+        let part = lock.and_then(|(id, _)| self.parts.get(id));
+        !self.keys.contains(key) && part.is_some_and(|it| it.since_ms >= time_ms)
+    }
+
     pub(super) fn is_any_locked(&self, slots: &SlotSet) -> bool {
         let mut locks = self.slot_locks.values();
         locks.any(|it| !it.slots.is_disjoint(slots))
@@ -243,10 +251,6 @@ impl<T: Table> Table for Scoped<'_, T> {
     #[inline]
     fn has_pages(&self) -> bool {
         self.table.has_pages()
-    }
-
-    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
-        self.table.first_due(now_ms)
     }
 
     fn id_salt(&self) -> u64 {

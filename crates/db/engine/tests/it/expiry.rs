@@ -1,0 +1,124 @@
+//! More keys expire at once than an entry removes.
+
+use bytes::BytesMut;
+use engine::{Engine, FjallEngine, MemoryEngine, Options};
+use kv_core::batch::{PayloadHeader, Rules};
+use kv_core::collections::{Call, Op};
+use kv_core::machine::SWEEP_RECORDS_MIN;
+use kv_core::{Batch, Command, Deadline, Expiry, ListQuery, Once, Put, Reply, RequestName, Stamp};
+use stdx::{ByteSize, Prng, Term};
+
+use crate::snapshots::bytes_of;
+use crate::workload::temporary;
+
+const KEYS: usize = 5 * SWEEP_RECORDS_MIN;
+const DEADLINE_MS: u64 = 1_000;
+
+fn apply(engine: &dyn Engine, now_ms: u64, batch: &Batch) -> Vec<Reply> {
+    let stamp = Stamp {
+        now_ms,
+        calendar_ahead_ms: None,
+    };
+    let (rules, mut payload, mut replies) = (Rules::BoundedExpiry, BytesMut::new(), Vec::new());
+    PayloadHeader { rules, stamp }.encode(&mut payload);
+    payload.extend_from_slice(batch.bytes());
+    let index = engine.applied().next();
+    (engine.apply(index, Term::new(1), &payload, Some(&mut replies))).unwrap();
+    replies
+}
+
+fn key(number: usize) -> Vec<u8> {
+    format!("{number:05}").into_bytes()
+}
+
+fn idempotent<'a>(token: &'a [u8], command: Command<'a>) -> Command<'a> {
+    let name = RequestName {
+        bytes: token,
+        sequence: 0,
+        previous: None,
+        keep_ms: DEADLINE_MS,
+    };
+    Command::Once(Box::new(Once { name, command }))
+}
+
+/// Writes `KEYS` keys, and a saved reply for every tenth, which all expire at the deadline.
+fn expiring_keys() -> Batch {
+    let mut batch = Batch::new();
+    for number in 0..KEYS {
+        let key = key(number);
+        let put = Command::Put(Put {
+            expiry: Expiry::Set(Deadline::After(DEADLINE_MS.cast_signed())),
+            ..Put::new(&key, b"7")
+        });
+        match number % 10 {
+            0 => batch.push(&idempotent(&key, put)),
+            _ => batch.push(&put),
+        }
+    }
+    batch
+}
+
+fn open(dir: &std::path::Path) -> FjallEngine {
+    FjallEngine::open_lazily(dir, Options::default(), ByteSize::bytes(0)).unwrap()
+}
+
+#[test]
+fn an_entry_removes_a_bounded_number_and_no_read_shows_the_rest() {
+    let dir = temporary();
+    let (real, model, mut batch) = (open(dir.path()), MemoryEngine::new(), expiring_keys());
+    let mut lasting = Batch::new();
+    lasting.put(b"lasting", b"");
+    batch.append(&lasting);
+    for engine in [&real as &dyn Engine, &model] {
+        apply(engine, 0, &batch);
+        apply(engine, DEADLINE_MS, &Batch::new());
+        let (view, last) = (engine.view(), key(KEYS - 1));
+        assert!(view.len() > (KEYS - SWEEP_RECORDS_MIN) as u64);
+        assert!(!view.exists(&last).unwrap());
+        let slot = kv_core::hash_slot(&last);
+        assert_eq!(view.keys_in_slot(slot, 9).unwrap().len(), 0);
+        assert_eq!(view.keys(1, &|_| true).unwrap(), ["lasting"]);
+        assert_eq!(view.scan(0, 2 * KEYS, &|_| true).unwrap().keys, ["lasting"]);
+        let page = view.list(&ListQuery::new(b"", None, 2)).unwrap();
+        assert_eq!((page.items.len(), page.more), (1, false));
+        assert!(engine.next_deadline().is_some_and(|it| it <= DEADLINE_MS));
+    }
+}
+
+#[test]
+fn replicas_remove_the_same_records_whatever_is_on_disk() {
+    for seed in 0..6 {
+        let (dir, mut prng) = (temporary(), Prng::from_seed(seed));
+        let (mut real, model, mut batch) = (open(dir.path()), MemoryEngine::new(), expiring_keys());
+        if seed % 2 == 0 {
+            // A group with pages sweeps record by record.
+            let members: Vec<_> = (0..200).map(key).collect();
+            let arguments = [&b"set"[..]]
+                .into_iter()
+                .chain(members.iter().map(|it| &it[..]));
+            batch.push(&Command::Call(Call::new(Op::named("sadd"), arguments, 0)));
+        }
+        assert_eq!(apply(&real, 0, &batch), apply(&model, 0, &batch));
+        let mut entries = 0;
+        while model.next_deadline() == Some(DEADLINE_MS) {
+            if entries > 0 || seed >= 2 {
+                real.checkpoint().unwrap();
+            }
+            if seed >= 4 {
+                drop(real);
+                real = open(dir.path());
+            }
+            let mut batch = Batch::new();
+            for _ in 0..20 {
+                let key = key(prng.index(KEYS / 10) * 10);
+                batch.push(&idempotent(&key, Command::Increment { key: &key, by: 1 }));
+            }
+            let replies = apply(&real, DEADLINE_MS, &batch);
+            assert_eq!(replies, apply(&model, DEADLINE_MS, &batch));
+            assert_eq!(replies, vec![Reply::Integer(1); 20]);
+            assert!(bytes_of(&real) == bytes_of(&model), "seed {seed}");
+            entries += 1;
+        }
+        assert_eq!(entries, 6);
+    }
+}

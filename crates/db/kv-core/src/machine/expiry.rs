@@ -1,0 +1,239 @@
+//! Removes the records whose deadline has passed.
+//!
+//! Every entry begins with a *sweep* in the order of the deadlines. Under [`Rules::BoundedExpiry`]
+//! the sweep has a budget, so that many keys with one deadline do not stall the group. What it
+//! leaves is the *backlog*. Views hide the backlog, and a command first expires the keys that it
+//! uses, so only counts can tell that they are still stored.
+
+use std::sync::Arc;
+
+use super::{Shards, StateMachine};
+use crate::batch::{Rules, take_payload_header};
+use crate::collections::alarm_key;
+use crate::command::Command;
+use crate::effects::Effect;
+use crate::execution::Execution;
+use crate::limits::KEY_BYTES_MAX;
+use crate::shards::{PartStep, ShiftStep};
+use crate::table::Table;
+use crate::transaction::Transaction;
+use crate::value::{Kind, Meta};
+
+/// The records dropped between two checks for threads that wait for the table.
+pub const EXPIRE_CHUNK: usize = 256;
+
+/// The budget of an entry without commands: a few milliseconds of work.
+pub const SWEEP_RECORDS_MIN: usize = 2_048;
+
+/// The budget grows by one record for this many bytes of the entry, so that it keeps up with the
+/// writes that set deadlines.
+const BYTES_PER_RECORD: usize = 16;
+
+/// The progress of one entry's sweep.
+#[derive(Clone, Copy, Debug)]
+pub struct Sweep {
+    /// The remaining budget, if there is one.
+    left: Option<usize>,
+    is_done: bool,
+}
+
+impl Sweep {
+    /// The sweep that an entry's rules prescribe.
+    #[must_use]
+    pub fn of(payload: &[u8]) -> Self {
+        let header = take_payload_header(&mut &*payload);
+        let is_bounded = header.is_ok_and(|it| it.rules >= Rules::BoundedExpiry);
+        Self {
+            left: is_bounded.then_some(SWEEP_RECORDS_MIN + payload.len() / BYTES_PER_RECORD),
+            is_done: false,
+        }
+    }
+
+    /// A sweep with another budget, with which a simulation has a backlog of few keys.
+    #[must_use]
+    pub const fn at_most(records: usize) -> Self {
+        Self {
+            left: Some(records),
+            is_done: false,
+        }
+    }
+
+    /// Returns true once [`StateMachine::sweep`] has nothing more to do.
+    #[must_use]
+    pub const fn is_done(self) -> bool {
+        self.is_done
+    }
+
+    /// Returns true if the budget ran out. Each command then needs [`StateMachine::expire_for`].
+    #[must_use]
+    pub const fn has_backlog(self) -> bool {
+        matches!(self.left, Some(0))
+    }
+}
+
+impl StateMachine {
+    /// Continues an entry's sweep for up to [`EXPIRE_CHUNK`] records. Returns their number.
+    ///
+    /// # Errors
+    ///
+    /// When the storage fails.
+    pub fn sweep<T: Table>(&mut self, table: &mut T, sweep: &mut Sweep) -> Result<usize, T::Error> {
+        let count_max = sweep.left.unwrap_or(EXPIRE_CHUNK).min(EXPIRE_CHUNK);
+        let count = self.expire_in_order(table, count_max, sweep.left.is_some())?;
+        sweep.left = sweep.left.map(|left| left - count);
+        sweep.is_done = count < count_max || sweep.has_backlog();
+        Ok(count)
+    }
+
+    /// Expires locks that are due, and drops up to `count_max` expired records. Returns the number
+    /// of records.
+    ///
+    /// # Errors
+    ///
+    /// When the storage fails.
+    pub fn expire<T: Table>(&mut self, table: &mut T, count_max: usize) -> Result<usize, T::Error> {
+        self.expire_in_order(table, count_max, false)
+    }
+
+    /// Expires the part of the backlog that a command could see, and returns the number of records.
+    /// Call it until that is below [`EXPIRE_CHUNK`].
+    ///
+    /// # Errors
+    ///
+    /// When the storage fails.
+    pub fn expire_for<T: Table>(
+        &mut self,
+        table: &mut T,
+        command: &Command<'_>,
+    ) -> Result<usize, T::Error> {
+        let shards = self.shards.clone();
+        let part = transaction_of(command, shards.as_deref());
+        let part = part.map(|it| Command::Transaction(Box::new(it)));
+        let command = part.as_ref().unwrap_or(command);
+        if needs_all(command) {
+            return self.expire_in_order(table, EXPIRE_CHUNK, true);
+        }
+        let (mut keys, mut count) = (Vec::new(), 0);
+        command.for_each_key(&mut |key| keys.extend((key.len() <= KEY_BYTES_MAX).then_some(key)));
+        for key in keys {
+            while let Some(due) = first_due_of(table, key, self.now_ms())? {
+                self.expire_record(table, &due, true)?;
+                count += 1;
+            }
+        }
+        Ok(count)
+    }
+
+    fn expire_in_order<T: Table>(
+        &mut self,
+        table: &mut T,
+        count_max: usize,
+        is_bounded: bool,
+    ) -> Result<usize, T::Error> {
+        self.expire_restore(table)?;
+        let now_ms = self.time.now_ms();
+        while self.locks.next_end().is_some_and(|end| end <= now_ms) {
+            if let Some(passed) = Arc::make_mut(&mut self.locks).end_first(now_ms) {
+                table.emit(Effect::LockGranted(&passed));
+            }
+        }
+        let mut count = 0;
+        while count < count_max
+            && table.has_pages()
+            && let Some(key) = table.first_due(now_ms)?
+        {
+            self.expire_record(table, &key, is_bounded)?;
+            count += 1;
+        }
+        let versions = &mut self.versions;
+        let rest = table.expire(now_ms, count_max - count, &mut |_, slot, version| {
+            if let Some(versions) = versions {
+                versions.removed(slot, version);
+            }
+        })?;
+        Ok(count + rest)
+    }
+
+    /// Expires one record that is due, or postpones it while another party may extend its life.
+    fn expire_record<T: Table>(
+        &mut self,
+        table: &mut T,
+        key: &[u8],
+        is_bounded: bool,
+    ) -> Result<(), T::Error> {
+        let (shards, is_restoring) = (self.shards.as_deref(), self.restoring.is_some());
+        let is_settled = |key: &[u8], due: Meta| {
+            // Views hid this key before it was locked. To postpone it would bring it back.
+            let is_gone = |it: &Shards| {
+                is_bounded && due.kind != Kind::Page && it.was_locked_after(key, due.expires_ms)
+            };
+            !is_restoring && shards.is_none_or(|it| it.refusal_of(key).is_none() || is_gone(it))
+        };
+        let mut execution = Execution {
+            table: &mut *table,
+            time: self.time,
+            versions: &mut self.versions,
+            locks: &mut self.locks,
+            wanted: false,
+        };
+        if execution.before_expiry(key, &is_settled)? {
+            return Ok(());
+        }
+        let key = table.key(key);
+        if let (Some(version), Some(versions)) = (table.expire_key(key)?, &mut self.versions) {
+            versions.removed(T::slot(key), version);
+        }
+        Ok(())
+    }
+}
+
+/// A key or its alarm, whichever a sweep would reach first, if that is due.
+fn first_due_of<T: Table>(
+    table: &mut T,
+    key: &[u8],
+    now_ms: u64,
+) -> Result<Option<Vec<u8>>, T::Error> {
+    let Some(meta) = table.get(table.key(key))?.map(|it| it.meta) else {
+        return Ok(None);
+    };
+    let mut records = vec![(meta, key.to_vec())];
+    if meta.kind.is_collection() {
+        let alarm = alarm_key(key).to_vec();
+        let meta = table.get(table.key(&alarm))?.map(|it| it.meta);
+        records.extend(meta.map(|meta| (meta, alarm)));
+    }
+    let due = records.into_iter().filter(|(meta, _)| meta.is_due(now_ms));
+    Ok(due
+        .map(|(meta, key)| (meta.expires_ms, key))
+        .min()
+        .map(|it| it.1))
+}
+
+/// The transaction that a step of two-phase commit prepares or finishes.
+fn transaction_of<'a>(
+    command: &Command<'a>,
+    shards: Option<&'a Shards>,
+) -> Option<Transaction<'a>> {
+    let Command::Part(step) = command else {
+        return None;
+    };
+    match &step.step {
+        PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => Some((**part).clone()),
+        PartStep::Finish { .. } | PartStep::Commit { .. } => shards?.prepared(step.id),
+        _ => None,
+    }
+}
+
+/// Returns true if a command could see keys of the backlog that it does not name.
+fn needs_all(command: &Command<'_>) -> bool {
+    match command {
+        Command::Transaction(transaction) => transaction.commands().any(needs_all),
+        Command::Once(once) => needs_all(&once.command),
+        Command::Fenced(fenced) => needs_all(&fenced.command),
+        // A migrated record gets at least a millisecond to live.
+        Command::Shift(shift) => matches!(shift.step, ShiftStep::Freeze { .. }),
+        Command::Restore(_) => true,
+        Command::Clear => false,
+        other => !other.is_count() && other.is_keyspace_wide() || other.reads_unnamed_keys(),
+    }
+}
