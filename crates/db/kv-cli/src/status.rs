@@ -74,6 +74,11 @@ struct Cluster {
     unreachable: BTreeMap<u64, String>,
     /// Members that answer but are partitioned from the leader.
     cut_off: Vec<u64>,
+    /// Nodes that answer but were removed, or have not joined yet.
+    not_members: Vec<u64>,
+    /// The members in each zone, also those that do not answer.
+    #[serde(skip)]
+    zones: BTreeMap<String, Vec<u64>>,
     #[serde(flatten)]
     health: health::Health,
 }
@@ -183,10 +188,11 @@ fn summarise(
         .map(|(_, status)| status)
         .filter(|status| status.role == i32::from(Role::Leader))
         .max_by_key(|status| status.term);
+    // A removed node that still runs has an outdated membership, and may have the same term.
     let newest = statuses
         .values()
         .map(|(_, status)| status)
-        .max_by_key(|status| status.term);
+        .max_by_key(|status| (status.committed, status.term));
     let source = leader.or(newest);
     let members = source
         .map(|status| status.members.as_slice())
@@ -219,6 +225,9 @@ fn summarise(
             status,
             &member.cloned().unwrap_or_default(),
         ));
+        if member.is_none() && !members.is_empty() {
+            cluster.not_members.push(*id);
+        }
         // Only a pre-candidate counts as partitioned. A node that has just started or voted is a
         // follower, and will soon hear from the leader.
         let has_data = member.is_some_and(|member| !member.lost_data);
@@ -226,15 +235,8 @@ fn summarise(
             cluster.cut_off.push(*id);
         }
     }
-    for member in members
-        .iter()
-        .filter(|member| !statuses.contains_key(&member.node_id))
-    {
-        let reason = failures.get(&member.address).map_or_else(
-            || "its address is not known".to_owned(),
-            ToString::to_string,
-        );
-        cluster.unreachable.insert(member.node_id, reason);
+    for member in members {
+        cluster.add_member(member, statuses.contains_key(&member.node_id), failures);
     }
     cluster
 }
@@ -300,6 +302,20 @@ fn role_name(role: Role) -> &'static str {
 }
 
 impl Cluster {
+    fn add_member(&mut self, member: &Member, answers: bool, failures: &BTreeMap<String, Failed>) {
+        if !member.zone.is_empty() {
+            let zone = self.zones.entry(member.zone.clone()).or_default();
+            zone.push(member.node_id);
+        }
+        if !answers {
+            let reason = failures.get(&member.address).map_or_else(
+                || "its address is not known".to_owned(),
+                ToString::to_string,
+            );
+            self.unreachable.insert(member.node_id, reason);
+        }
+    }
+
     fn is_healthy(&self) -> bool {
         self.leader != 0 && self.unreachable.is_empty() && !self.health.is_failure()
     }

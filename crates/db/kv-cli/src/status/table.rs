@@ -1,7 +1,5 @@
 //! The text of `kontiki status`.
 
-use std::collections::BTreeMap;
-
 use kv::node::{ASTRAY_MS, describe_error};
 use stdx::ByteSize;
 
@@ -29,7 +27,9 @@ impl Cluster {
             .map(str::to_owned),
         ];
         for node in &self.nodes {
-            let role = if node.has_lease {
+            let role = if self.not_members.contains(&node.id) {
+                "not a member".to_owned()
+            } else if node.has_lease {
                 format!("{}*", node.role)
             } else {
                 node.role.to_owned()
@@ -82,6 +82,11 @@ impl Cluster {
             let leader = self.leader;
             text.push_str(&format!(
                 "\nnode {id} is partitioned from the leader: check the network between it and node {leader}\n"
+            ));
+        }
+        for id in &self.not_members {
+            text.push_str(&format!(
+                "\nnode {id} is not a member of the cluster: stop it if it was removed\n"
             ));
         }
         for (id, reason) in &self.unreachable {
@@ -205,18 +210,14 @@ impl Cluster {
 
     /// The nodes' zones and the zone settings; empty for a cluster without zones.
     fn zones(&self) -> String {
-        let mut homes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for node in self.nodes.iter().filter(|node| !node.zone.is_empty()) {
-            let home = homes.entry(&node.zone).or_default();
-            home.push(node.id.to_string());
-        }
-        if homes.is_empty() {
+        if self.zones.is_empty() {
             return String::new();
         }
-        let homes = homes
-            .iter()
-            .map(|(zone, nodes)| format!("{zone}: {}", nodes.join(", ")));
-        let mut text = format!("\nzones  {}", homes.collect::<Vec<_>>().join("; "));
+        let zones = self.zones.iter().map(|(zone, nodes)| {
+            let nodes: Vec<_> = nodes.iter().map(u64::to_string).collect();
+            format!("{zone}: {}", nodes.join(", "))
+        });
+        let mut text = format!("\nzones  {}", zones.collect::<Vec<_>>().join("; "));
         if !self.preferred_zones.is_empty() {
             text.push_str(&format!(
                 "; leaders in {}",

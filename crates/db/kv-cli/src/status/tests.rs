@@ -53,15 +53,30 @@ fn who_answers_and_hears_no_leader_is_cut_off() {
 }
 
 #[test]
+fn a_removed_node_is_named_and_its_view_is_not_used() {
+    for role in [Role::Leader, Role::PreCandidate] {
+        let (mut member, mut removed) = (status(1, role, 3), status(2, Role::Follower, 3));
+        member.1.1.committed = 9;
+        member.1.1.members.remove(1);
+        removed.1.1.members[2].lost_data = true;
+        let text = summarise(&BTreeMap::from([member, removed]), &BTreeMap::new()).table();
+        assert!(text.contains("h:2      not a member"), "{text}");
+        assert!(text.contains("node 2 is not a member"), "{text}");
+        assert!(!text.contains("lost its data"), "{text}");
+    }
+}
+
+#[test]
 fn zones_and_what_waits_for_them_are_told() {
     let (id, (address, mut leader)) = status(1, Role::Leader, 3);
     leader.members[0].zone = "a".to_owned();
+    leader.members[2].zone = "b".to_owned();
     leader.preferred_zones = vec!["a".to_owned(), "b".to_owned()];
     leader.commit_zones = 2;
     leader.trouble = "writes wait".to_owned();
     let statuses = BTreeMap::from([(id, (address, leader))]);
     let text = summarise(&statuses, &BTreeMap::new()).table();
-    let told = "\nzones  a: 1; leaders in a, then b; a commit spans 2\n\nwrites wait\n";
+    let told = "\nzones  a: 1; b: 3; leaders in a, then b; a commit spans 2\n\nwrites wait\n";
     assert!(text.contains(told), "{text}");
 }
 
