@@ -89,7 +89,7 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     let mut attempt = 1;
     let done = loop {
         let source = client.backup(args.stale).await;
-        let source = source.map_err(|failed| unanswered(&failed))?;
+        let source = source.map_err(|failed| not_begun(&failed))?;
         match copy(source, &place, force, &mut signals).await {
             Ok(done) => break done,
             // Output that was written to a pipe cannot be retracted, so there is no retry.
@@ -115,6 +115,18 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
         began.elapsed().as_secs_f64()
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// The error when no node began a backup.
+fn not_begun(failed: &Failed) -> anyhow::Error {
+    match &*failed.reason {
+        "NO_LEADER" | "NOT_CONFIRMED" => anyhow!(Hint::new(
+            failed.to_string(),
+            "`kontiki status` shows whether there is a quorum; without one, --stale backs up one \
+             node of an unsharded cluster"
+        )),
+        _ => unanswered(failed),
+    }
 }
 
 /// Why a backup was not written.
@@ -221,7 +233,9 @@ fn unwritten(error: io::Error) -> anyhow::Error {
 /// The error for an unreadable backup, with a hint.
 fn unreadable(error: BackupError) -> anyhow::Error {
     let hint = match error {
-        BackupError::Foreign => "name a file that `kontiki backup` wrote",
+        BackupError::Foreign => {
+            "name a file that `kontiki backup` wrote; a geo store's backup is for `kontiki geo restore`"
+        }
         BackupError::Newer { .. } => {
             "`kontiki backup check` of a newer release shows which release made it"
         }

@@ -181,6 +181,19 @@ async fn a_backup_survives_the_death_of_every_node_that_could_send_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn without_a_quorum_the_error_suggests_a_stale_backup_which_works() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(&directory.path().join("nodes"), 3);
+    let survivor = (cluster.leader().await.unwrap() + 1) % 3;
+    let others = (0..3).filter(|at| *at != survivor);
+    others.for_each(|at| cluster.kill_node(at));
+    let file = path(directory.path(), "backup");
+    let (_, error) = kontiki(&cluster, &["backup", &file], 2);
+    assert!(error.contains("--stale backs up one node"), "{error}");
+    kontiki(&cluster, &["backup", &file, "--stale"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_survives_a_leader_that_dies_in_the_middle() {
     let directory = tempfile::tempdir().unwrap();
     let file = path(directory.path(), "backup");

@@ -35,15 +35,17 @@ impl Client {
     ///
     /// When no node can send one.
     pub async fn backup(&self, stale: bool) -> Result<Backup, Failed> {
-        let mut failure = Failed::new(&Status::unavailable("no node was contacted"));
+        let mut failure = None;
         for target in self.sources().await {
             let request = self.sign(BackupRequest { stale });
             match begin(&target, request).await {
                 Ok(backup) => return Ok(backup),
-                Err(status) => failure = Failed::new(&status),
+                // The first refusal says why: the nodes that do not answer come last.
+                Err(status) => failure = failure.or(Some(status)),
             }
         }
-        Err(failure)
+        let none = || Status::unavailable("no node was contacted");
+        Err(Failed::new(&failure.unwrap_or_else(none)))
     }
 
     /// All nodes in order of preference: followers, the most up to date first, then the leader,
