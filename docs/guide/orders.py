@@ -20,7 +20,7 @@ import grpc
 from kontiki.kv.v1 import kv_pb2, kv_pb2_grpc
 from kontiki.lock.v1 import lock_pb2, lock_pb2_grpc
 
-# After these a call may be sent again: it changed nothing, or it has a name and counts once.
+# After these a call may be sent again: it changed nothing, or it has an idempotency key.
 AGAIN = (
     grpc.StatusCode.ABORTED,
     grpc.StatusCode.DEADLINE_EXCEEDED,

@@ -47,7 +47,7 @@ enum Load {
         #[arg(long, default_value_t = 100, value_name = "N")]
         items: u64,
     },
-    /// List generated items.
+    /// Add generated items to the market.
     Fill {
         #[command(flatten)]
         place: PlaceArgs,

@@ -31,7 +31,7 @@ const QUIT: &str = "quit";
 /// Up and Down recall input, Tab completes, Page Up and Page Down scroll, and Ctrl-C quits.
 /// On a pipe it prints plain text, and exits when all input has been processed:
 ///
-///   printf 'ann\nsecret\nlook\n' | kontiki mud play
+///   printf 'ann\nyes\nsecret1\nsecret1\nno\nlook\n' | kontiki mud play
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct PlayArgs {

@@ -16,9 +16,8 @@ use crate::options::Identity;
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error(
     "{} is corrupt at byte {offset}: expected {expected}, found {found}; nothing was changed. \
-     Restore this node's data directory from a backup made after its last start, or remove the \
-     node from the cluster (`kontiki member remove ID`) and add it again with an empty directory; \
-     check the disk for errors",
+     A member of a database cluster resyncs from its peers when it starts. Otherwise restore a \
+     backup, or salvage a database node with `kontiki recover`. Check the disk for errors",
     file.display()
 )]
 pub struct CorruptError {

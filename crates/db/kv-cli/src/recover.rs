@@ -143,7 +143,7 @@ fn check(survivors: &[Survivor], force: bool) -> Result<()> {
         Hint::new(
             format!("{voters} of {members} nodes are here: that is a majority"),
             "start them as they are, and nothing is lost; replace the others one by one (`kontiki \
-             member remove ID`). --force creates a new cluster anyway"
+             member replace ID`). --force creates a new cluster anyway"
         )
     );
     Ok(())

@@ -36,7 +36,7 @@ impl CommandError {
     pub const NO_LEADER: Self = Self::fixed("CLUSTERDOWN no leader: try again");
     /// The command may have been executed, and clients do not retry it.
     pub const UNKNOWN: Self = Self::fixed(
-        "UNKNOWN the outcome is unknown: the write may have been executed, or may be still",
+        "UNKNOWN the outcome is unknown: the write may have been executed, or may be executed later",
     );
     /// The state machine's reply is missing, or does not fit the command.
     pub const NO_REPLY: Self = Self::fixed("ERR internal error: no reply");

@@ -66,7 +66,7 @@
 //! # Time
 //!
 //! Every input carries the current time as a [`stdx::Instant`] of the node's monotonic clock. The
-//! clock must keep running while the process is suspended, or leases are unsafe (trap 25). A clock
+//! clock must keep running while the process is suspended, or leases are unsafe. A clock
 //! that runs backwards is treated as stopped. A driver that detects a clock jump or freeze must
 //! call [`Raft::on_clock_disrupted`] before any other input.
 //!
@@ -78,7 +78,7 @@
 //! * All queues are bounded while the driver polls: see [`limits`] and [`Config`].
 //! * Between restarts, `poll_committed` returns each entry at most once, in order, and only when it
 //!   is both committed and durable on this node.
-//! * A member never resumes leadership after a restart without an election (trap 24).
+//! * A member never resumes leadership after a restart without an election.
 //!
 //! # Modules
 //!

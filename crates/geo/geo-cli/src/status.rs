@@ -132,7 +132,7 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     if status.regions.is_empty() {
         return Ok(());
     }
-    let head = ["REGION", "ADDRESS", "IT LACKS", "WE LACK", "CLOCK"];
+    let head = ["REGION", "ADDRESS", "OUTBOUND LAG", "INBOUND LAG", "CLOCK"];
     let mut rows = vec![head.map(ToOwned::to_owned)];
     for region in &status.regions {
         let lag = |changes, ms| match changes {
@@ -141,7 +141,7 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
         };
         let clock = match region.clock_ahead_ms {
             _ if region.refused => "refused: far ahead".to_owned(),
-            off if off.unsigned_abs() < CLOCK_OFF_MS => "right".to_owned(),
+            off if off.unsigned_abs() < CLOCK_OFF_MS => "in sync".to_owned(),
             off => format!("off by {off} ms"),
         };
         let mut name = region.name.clone();

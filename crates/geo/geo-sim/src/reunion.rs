@@ -1,7 +1,7 @@
 //! The last check of a run: two regions that have forgotten each other meet again.
 //!
 //! Each has deleted a key and collected the tombstone, and the other sends it the old value in a
-//! full resync. No drawn fault does that, because it takes two regions that are both out of date.
+//! full resync. No random fault causes that, because it takes two regions that are both out of date.
 
 use core::time::Duration;
 

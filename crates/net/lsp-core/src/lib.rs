@@ -1,8 +1,8 @@
 //! The Live Sequence Protocol, versions 1 and 2, as a state machine.
 //!
-//! LSP carries messages between clients and a server over UDP: in order, exactly once, up to about
-//! a thousand bytes each, with a heartbeat every epoch, so that both sides know within a stated
-//! time that the other is gone. It was set as coursework at Carnegie Mellon (15-440, 2018-2024);
+//! LSP carries messages between clients and a server over UDP: in order, exactly once, and with a
+//! heartbeat every epoch, so that both sides detect a failed peer within a stated time. Version 1,
+//! whose messages hold about a thousand bytes, was set as coursework at Carnegie Mellon (15-440, 2018-2024);
 //! this crate interoperates with implementations written for that course, and adds only
 //! optimizations that they cannot observe.
 //!
@@ -21,7 +21,7 @@
 //!     | <--- Ack(1, 0) ------------------------ |
 //! ```
 //!
-//! There is no close message: a peer that has closed stops sending, and the other declares it lost
+//! Version 1 has no close message: a peer that has closed stops sending, and the other declares it lost
 //! a few epochs later. The numbered clauses are in `docs/spec/lsp.md`; code and tests cite them.
 //!
 //! # Driving it
@@ -77,7 +77,7 @@
 //! # Trade-offs
 //!
 //! * Per-connection windows are sparse maps and deques that allocate on demand: an idle connection
-//!   takes under 1 KB, and a busy one grows with the data in flight.
+//!   takes about 2.5 KB in a server, and a busy one grows with the data in flight.
 //! * One connection per remote address and port: version 1 cannot distinguish two, since a Connect
 //!   carries only an initial number.
 //! * A Connect with a new initial number from a known address is ignored until the old connection

@@ -59,7 +59,7 @@ fn draw(runs: &[Simulated], dry: bool) -> Result<()> {
     };
     let chart = |title: &str, y: &str, lines: &[Value]| json!({ "title": title, "x": "nodes", "y": y, "lines": lines });
     let rates = [
-        line("writes to one key", |it| it.writes),
+        line("single-key writes", |it| it.writes),
         line("two-key transactions", |it| it.transfers),
     ];
     let charts = [

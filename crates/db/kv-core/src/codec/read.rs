@@ -1,5 +1,8 @@
-//! A group's share of a cross-shard read, as bytes: opcode, holder, slots, the validated index
-//! plus one or 0, and the reads.
+//! The encoding of one group's part of a cross-shard read.
+//!
+//! ```text
+//! opcode | lock holder | slots | index to validate + 1, or 0 | count | reads ..
+//! ```
 
 use bytes::{BufMut, BytesMut};
 
