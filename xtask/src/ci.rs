@@ -1,11 +1,13 @@
 //! The jobs of CI. `.ci/run` and the hosted workflow only call these.
 
+use std::path::Path;
+
 use anyhow::Result;
 use clap::ValueEnum;
 
 use crate::{api, runner, sh, suite, tidy};
 
-const CLIPPY: sh::Cargo = sh::Cargo {
+const CLIPPY: sh::Cargo<'_> = sh::Cargo {
     args: &[
         "clippy",
         "--quiet",
@@ -18,8 +20,25 @@ const CLIPPY: sh::Cargo = sh::Cargo {
     env: &[],
 };
 
-/// The static checks that compile the workspace.
-pub(crate) const LINTS: [sh::Cargo; 2] = [CLIPPY, suite::API_DOCS];
+/// Runs the static checks that compile the workspace: clippy and rustdoc.
+pub(crate) fn lint(run: impl Fn(sh::Cargo<'_>) -> Result<()>) -> Result<()> {
+    run(CLIPPY)?;
+    // Rustdoc needs every crate's metadata. Cargo reuses clippy's if the variables that
+    // `cargo clippy` sets are equal, and the features too: the examples enable the dev-dependencies.
+    let driver = Path::new(&sh::cargo()).with_file_name("clippy-driver");
+    let driver = driver.to_string_lossy();
+    let of_clippy = [
+        ("RUSTC_WORKSPACE_WRAPPER", &*driver),
+        (
+            "CLIPPY_ARGS",
+            "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__",
+        ),
+    ];
+    run(sh::Cargo {
+        args: &[suite::API_DOCS.args, &["--lib", "--bins", "--examples"]].concat(),
+        env: &[suite::API_DOCS.env, &of_clippy].concat(),
+    })
+}
 
 /// One job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -53,7 +72,7 @@ pub(crate) fn run(jobs: &[Job]) -> Result<()> {
 
 fn smoke() -> Result<()> {
     sources()?;
-    LINTS.into_iter().try_for_each(sh::Cargo::run)
+    lint(|cargo| sh::run_cargo(cargo.args, cargo.env))
 }
 
 fn sources() -> Result<()> {

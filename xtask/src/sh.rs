@@ -46,20 +46,20 @@ pub(crate) fn have(program: &str, args: &[&str]) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// A fixed cargo command.
+/// A cargo command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cargo {
-    pub(crate) args: &'static [&'static str],
-    pub(crate) env: &'static [(&'static str, &'static str)],
+pub(crate) struct Cargo<'a> {
+    pub(crate) args: &'a [&'a str],
+    pub(crate) env: &'a [(&'a str, &'a str)],
 }
 
-impl Cargo {
+impl Cargo<'_> {
     pub(crate) fn run(self) -> Result<()> {
         run_cargo(self.args, self.env)
     }
 }
 
-impl fmt::Display for Cargo {
+impl fmt::Display for Cargo<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&shown("cargo", self.args, self.env))
     }

@@ -110,7 +110,7 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
 }
 
 /// Builds the API documentation with every warning an error.
-pub(crate) const API_DOCS: sh::Cargo = sh::Cargo {
+pub(crate) const API_DOCS: sh::Cargo<'_> = sh::Cargo {
     args: &[
         "doc",
         "--quiet",

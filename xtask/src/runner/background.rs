@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 
 use crate::{ci, sh};
 
-const DOCTESTS: sh::Cargo = sh::Cargo {
+const DOCTESTS: sh::Cargo<'_> = sh::Cargo {
     args: &["test", "--quiet", "--workspace", "--doc"],
     env: &[],
 };
@@ -32,7 +32,7 @@ impl Background {
             }
             // On Linux this applies to the calling thread and to the processes that it starts.
             rustix::process::nice(NICEST).context("cannot lower the priority of the lints")?;
-            ci::LINTS.into_iter().filter(|_| lints).try_for_each(run)
+            if lints { ci::lint(run) } else { Ok(()) }
         }))
     }
 
@@ -47,7 +47,7 @@ impl Background {
 }
 
 /// Runs a command and keeps its output, which would otherwise mix with the tests' results.
-fn run(cargo: sh::Cargo) -> Result<()> {
+fn run(cargo: sh::Cargo<'_>) -> Result<()> {
     let mut command = sh::command(sh::cargo());
     command.args(cargo.args).envs(cargo.env.iter().copied());
     let started = Instant::now();

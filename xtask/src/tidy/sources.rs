@@ -92,7 +92,9 @@ pub(crate) fn check_words(tree: &Tree, report: &mut Report) {
     for file in rust(tree).chain(tree.files.iter().filter(|file| file.is("md"))) {
         for (number, line) in file.text().lines().enumerate() {
             for (word, instead) in &banned {
-                if line.contains(word.as_str()) {
+                // Inside a longer name in capitals, it is not a marker.
+                let mut tails = line.split(word.as_str()).skip(1);
+                if tails.any(|tail| !tail.starts_with(char::is_uppercase)) {
                     report.add(&file.path, number + 1, format!("`{word}`: {instead}"));
                 }
             }
