@@ -251,11 +251,13 @@ impl Walk {
             _ => return Err(CommandError::NO_REPLY),
         };
         self.add_page(page, is_visible)?;
+        let was_largest = self.step >= STEP_MAX;
         self.step = self.step.saturating_mul(2).min(STEP_MAX);
         self.may_wrap &= self.is_scanning;
         self.seek((next != 0).then_some(next));
         self.is_done |= match self.listing.goal {
-            Goal::Page { .. } => true,
+            // A scan passes the keys of all databases, so most of a small one's pages would be empty.
+            Goal::Page { .. } => was_largest || !self.keys.is_empty() || !self.untyped.is_empty(),
             Goal::RandomKey => !self.keys.is_empty(),
             Goal::KeysInSlot { count_max, .. } => self.keys.len() == count_max,
             Goal::Count | Goal::Keys | Goal::CountInSlot { .. } => false,

@@ -14,7 +14,7 @@ use crate::request::{Request, error_of, is_too_large, page};
 /// The keys that are visited at once. Each may have a value or a page in memory.
 const VISITORS_MAX: usize = 128;
 
-const SCAN_COUNT: usize = 2_000;
+pub(crate) const SCAN_COUNT: usize = 2_000;
 const PIPELINE_MAX: usize = 1_024;
 
 type Job = (Request, oneshot::Sender<Result<Value>>);

@@ -17,9 +17,10 @@ use resp::Value;
 use crate::client::{Backoff, Client};
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Result};
+use crate::keys::SCAN_COUNT;
 use crate::plan::Plan;
 use crate::report::{Report, counted};
-use crate::request::{Request, error_of, is_too_large, items, string, unsigned};
+use crate::request::{Request, error_of, is_too_large, items, page, string, unsigned};
 
 /// The size of a transaction. A larger command has one of its own.
 const TRANSACTION_COMMANDS_MAX: usize = 16 << 10;
@@ -153,8 +154,24 @@ impl Target {
         let sent = with_token.as_ref().unwrap_or(request);
         let replies = self.client.pipeline(database, &[sent]).await?;
         // A repeated `FUNCTION DELETE` finds nothing, and has the wanted result.
-        if let Some(text) = error_of(&replies[0]).filter(|it| it != "ERR Library not found") {
-            self.lose(database, request, &text);
+        match error_of(&replies[0]).filter(|it| it != "ERR Library not found") {
+            // The cluster has too many keys for an atomic one.
+            Some(_) if request.has(0, &["FLUSHDB"]) => self.delete_all(database).await?,
+            Some(text) => self.lose(database, request, &text),
+            None => {}
+        }
+        Ok(())
+    }
+
+    async fn delete_all(&mut self, database: u8) -> Result {
+        let mut next = Some(Bytes::from_static(b"0"));
+        while let Some(cursor) = next {
+            let scan = Request::of("SCAN").arg(cursor).arg("COUNT");
+            let keys;
+            (next, keys) = page(&self.client.call(database, scan.number(SCAN_COUNT)).await?);
+            let deletions = keys.iter().map(|key| Request::of("DEL").key(key));
+            self.waiting[usize::from(database)].extend(deletions);
+            self.commit_waiting().await?;
         }
         Ok(())
     }

@@ -146,6 +146,28 @@ fn without_the_comparison_a_refused_command_is_a_loss() {
     assert!(log.contains("not imported: XDELEX \"a\""), "{log}");
 }
 
+#[test]
+fn a_database_is_flushed_beside_more_keys_than_an_atomic_flush_allows() {
+    let Some(mut it) = Following::start("--no-compare") else {
+        return;
+    };
+    let fill = "for n = 1, 50001 do redis.call('set', n, '') end";
+    let filled = redis::cmd("EVAL").arg(fill).arg(0).exec(&mut it.source);
+    filled.unwrap();
+    it.write("SELECT 1|SET old 1|FLUSHDB|SET new 1");
+    it.cut_over(0);
+    call::<()>(&mut it.target, "SELECT 1");
+    it.assert_same("KEYS *");
+    // It does not take a call for every ten keys of the other database.
+    let (mut cursor, mut calls) = (None, 0);
+    while cursor != Some(0) {
+        let line = format!("SCAN {}", cursor.unwrap_or(0));
+        cursor = Some(call::<(u64, Vec<String>)>(&mut it.target, &line).0);
+        calls += 1;
+    }
+    assert!(calls < 10, "{calls}");
+}
+
 /// Redis searches from the start and removes `d`. A binary search finds `e`.
 #[test]
 fn a_range_of_members_with_unequal_scores_ends_as_at_the_source() {
