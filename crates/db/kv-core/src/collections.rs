@@ -57,8 +57,8 @@ pub use self::head::{alarm_date_ms, is_whole};
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::{Args, KeySpec, Op, Run};
 pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};
-pub(crate) use self::pages::alarm_key;
 pub use self::pages::is_reserved;
+pub(crate) use self::pages::{alarm_key, is_alarm};
 pub(crate) use self::run::run_length;
 use crate::value::Kind;
 

@@ -13,11 +13,13 @@
 //! sealed, a system record ([`decision_record`]) decides whether all get `End` or `Abandon`.
 //!
 //! **Time.** Each key has the same remaining TTL at the start of the restore as it had at the
-//! backup.
+//! backup. Hash fields keep their dates, which are stored inside pages: see [`copy_records`].
 //!
 //! **Versions** never decrease. If the cluster had keys before, all restored versions are raised
 //! above theirs. In a new cluster they are unchanged.
 
+use crate::collections::is_alarm;
+use crate::layout::{put_record, split_value, take_record};
 use crate::system::RESTORES;
 
 /// The idle timeout of a restore, in milliseconds of cluster time.
@@ -30,6 +32,24 @@ pub const NUMBER_MAX: u64 = 1 << 60;
 /// The value of [`decision_record`] that commits a restore in all groups. Any other value aborts
 /// it.
 pub const RESTORED: &[u8] = b"1";
+
+/// Appends the checked records of a backup that is `age_ms` old, for [`RestoreStep::Records`].
+///
+/// The restore moves every deadline by that age. Alarms are moved back first, so that they run when
+/// the fields expire: otherwise a hash would outlive its last field.
+pub fn copy_records(mut records: &[u8], age_ms: u64, out: &mut Vec<u8>) {
+    let mut before = records;
+    while let Some((key, stored)) = take_record(&mut records) {
+        match is_alarm(key).then(|| split_value(stored)).flatten() {
+            Some((mut meta, value)) => {
+                meta.expires_ms = meta.expires_ms.saturating_sub(age_ms).max(1);
+                put_record(out, key, meta, value);
+            }
+            None => out.extend_from_slice(&before[..before.len() - records.len()]),
+        }
+        before = records;
+    }
+}
 
 /// A step of a restore.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -6,6 +6,7 @@
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
 use std::io::BufReader;
+use std::mem::take;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use kv::client::{Client, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
 use kv_core::codec::check_records;
+use kv_core::restore::copy_records;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 
@@ -23,6 +25,7 @@ use super::place::Place;
 use super::unreadable;
 use crate::client::{ClientArgs, committed};
 use crate::counted::counted;
+use crate::date::Date;
 use crate::error::Hint;
 use crate::serve::Signals;
 
@@ -129,13 +132,15 @@ pub fn check(place: &Place) -> Result<Checked> {
 /// If it is unreadable or damaged.
 pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
     let (mut contents, bar) = open(place)?;
-    let mut chunk = BytesMut::new();
+    let time = contents.machine().time();
+    let age_ms = Date::now().0.saturating_sub(time.date_of(time.now_ms()));
+    let mut chunk = Vec::new();
     loop {
         let records = contents.next().map_err(unreadable)?;
         let length = records.map_or(usize::MAX / 2, <[u8]>::len);
         if !chunk.is_empty() && chunk.len() + length > STEP_BYTES {
             // If the receiver has stopped, it reports why.
-            if chunks.blocking_send(chunk.split().freeze()).is_err() {
+            if chunks.blocking_send(take(&mut chunk).into()).is_err() {
                 return Ok(());
             }
         }
@@ -143,7 +148,7 @@ pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
             bar.finish_and_clear();
             return Ok(());
         };
-        chunk.extend_from_slice(records);
+        copy_records(records, age_ms, &mut chunk);
         bar.set_position(contents.file_bytes());
     }
 }

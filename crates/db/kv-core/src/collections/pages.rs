@@ -83,6 +83,11 @@ pub(crate) fn alarm_key(key: &[u8]) -> PageKey {
     prefix_of(&id_of(key, xxh3_128(key)))
 }
 
+/// Returns true for the key of an alarm.
+pub(crate) fn is_alarm(key: &[u8]) -> bool {
+    is_reserved(key) && id_in(key).is_none()
+}
+
 /// The id in the key of a page; `None` for the key of an alarm.
 pub(super) fn id_in(key: &[u8]) -> Option<Id> {
     let [0, b'{', high, low, b'}', rest @ ..] = key.strip_prefix(MAGIC)? else {

@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use kv_core::codec::check_records;
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::once::answer_key;
-use kv_core::restore::{IDLE_MS, NUMBER_MAX};
+use kv_core::restore::{IDLE_MS, NUMBER_MAX, copy_records};
 use kv_core::{
     Command, Deadline, DecodeError, Expiry, Kind, LockCommand, Meta, Once, Put, Reply, ReplyError,
     RequestName, Restore, RestoreStep, StateMachine, SystemChange,
@@ -84,6 +84,26 @@ fn original() -> Replica {
         keys: vec![b"removed"],
     });
     original
+}
+
+#[test]
+fn a_hash_ends_with_its_last_field_and_a_string_keeps_its_time_to_live() {
+    let mut original = original();
+    original.run(&crate::calls::call("hsetex h PX 700 FIELDS 1 f v"));
+    let (state, records) = original.backup();
+    for (age_ms, ends_after_ms) in [(200, 500), (90_000, 50)] {
+        let copy_of = |record: &Vec<u8>| {
+            let mut copy = Vec::new();
+            copy_records(record, age_ms, &mut copy);
+            copy
+        };
+        let mut copy = Replica::at(original.now_ms + age_ms);
+        copy.restore(&(state.clone(), records.iter().map(copy_of).collect()));
+        copy.now_ms += ends_after_ms;
+        copy.run(&Command::Tick);
+        assert_eq!(copy.meta("h"), None);
+        assert!(copy.meta("ends").is_some());
+    }
 }
 
 #[test]
