@@ -167,7 +167,8 @@ impl BlockingCommand {
     /// Whether the reply to [`Self::take`] ends the command.
     #[must_use]
     pub fn is_served(&self, reply: &Reply) -> bool {
-        let is_other_type = *reply == Reply::Error(ReplyError::WrongType);
+        // With several keys, to wait for this one would hide the entries of the others.
+        let is_other_type = *reply == Reply::Error(ReplyError::WrongType) && self.keys.len() == 1;
         !(is_null(reply) || is_other_type && self.has_waited && self.wanted == Wanted::Entries)
     }
 

@@ -134,6 +134,11 @@ impl Broker {
         self.caches.lock().track(client, split(key).1);
     }
 
+    /// Tells one client not to cache a key, whose read could not be tracked.
+    pub fn invalidate_for(&self, client: u64, key: &[u8]) {
+        (self.caches.lock()).invalidate(split(key).1, &BTreeSet::from([client]));
+    }
+
     /// Withholds a client's invalidations of the keys of its batch, until [`Self::end_writes`].
     pub fn begin_writes(&self, client: u64, batch: &Batch) {
         let mut caches = self.caches.lock();

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::auth::{allows, explain};
+use super::notices::revoke;
 use super::{Connection, listing};
 use crate::clients::Client;
 use crate::error::CommandError;
@@ -113,9 +114,17 @@ impl Connection {
         has_failed: bool,
         deadline: Option<Instant>,
     ) -> io::Result<Option<Attempt>> {
+        let (spec, request) = (wait.command.spec, wait.request.clone());
         let mut waited = pin!(wait.until_served(has_failed, deadline));
         let mut outcome = self.block_on(waited.as_mut()).await?;
         let was_blocked = self.client.pushes.lock().unblock.take().is_some();
+        // The write that woke the client has used up the tracking of its key.
+        if self.mode.is_tracking
+            && let Some(Ok(Some(_))) = outcome
+            && let Ok(Some(request)) = Decoder::new(limits::REQUEST).decode(&request)
+        {
+            revoke(&self.frontend, &self.client, spec, &request);
+        }
         // The node is closing the connection. A pop in flight still gets its reply.
         if outcome.is_none() && was_blocked && self.client.is_stopped() {
             outcome = Some(waited.await).filter(|it| *it != Ok(None));

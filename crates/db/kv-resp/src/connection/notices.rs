@@ -74,6 +74,14 @@ pub(super) fn track(frontend: &Frontend, client: &Client, spec: &Spec, request: 
     }
 }
 
+/// Invalidates the keys of a read that ran before or after their tracking.
+pub(super) fn revoke(frontend: &Frontend, client: &Client, spec: &Spec, request: &Request<'_>) {
+    if spec.flags.has(Flags::READONLY) && client.pushes.lock().tracking.is_some() {
+        let broker = frontend.handle.database().broker();
+        (spec.keys_of(request)).for_each(|key| broker.invalidate_for(client.id, key));
+    }
+}
+
 impl Connection {
     /// Updates [`Mode`] after commands that may have changed it.
     pub(super) fn update_mode(&mut self) {

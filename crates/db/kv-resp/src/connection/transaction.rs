@@ -5,7 +5,7 @@ use kv_commands::{Command, Control};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
 
-use super::notices::track;
+use super::notices::{revoke, track};
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
 use crate::databases::selected_by;
@@ -132,7 +132,7 @@ impl Connection {
         let watched = core::mem::take(&mut self.watched);
         let terms = core::mem::take(&mut self.terms);
         let before = self.output.len();
-        let mut is_denied = false;
+        let (mut is_denied, mut changes_tracking) = (false, false);
         queue.for_each(|request| {
             let admitted = admit(&self.frontend, &self.auth, request);
             if self.mode.is_tracking
@@ -140,6 +140,8 @@ impl Connection {
             {
                 track(&self.frontend, &self.client, command.spec, request);
             }
+            changes_tracking |= (admitted.as_ref())
+                .is_ok_and(|it| matches!(it.spec.name, "client|tracking" | "client|caching"));
             is_denied |= matches!(admitted, Err(Rejected::Denied(_)));
         });
         let result = if is_denied {
@@ -156,6 +158,13 @@ impl Connection {
         if let Err(error) = result {
             self.output.truncate(before);
             self.refuse(error);
+        } else if changes_tracking {
+            // Those commands ran after the reads.
+            queue.for_each(|request| {
+                if let Ok(command) = admit(&self.frontend, &self.auth, request) {
+                    revoke(&self.frontend, &self.client, command.spec, request);
+                }
+            });
         }
     }
 }

@@ -183,6 +183,11 @@ async fn every_stream_reader_gets_an_entry_and_one_consumer_of_a_group() {
     }
     producer.write(&format!("XGROUP DESTROY {c} g")).await;
     assert!(second.next().await.starts_with("-NOGROUP"));
+
+    let mut reader = blocked(&site, n(1), &read).await;
+    producer.write(&format!("SET {a} text")).await;
+    producer.write(&format!("XADD {c} 6-0 f v")).await;
+    assert!(reader.next().await.starts_with("-WRONGTYPE"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

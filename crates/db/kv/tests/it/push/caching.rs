@@ -47,6 +47,39 @@ async fn a_write_at_any_node_invalidates_a_key_of_any_group_once_per_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_in_pipelined_scripts_in_transactions_and_after_blocking_are_invalidated() {
+    let site = Site::sharded().await;
+    let mut writer = site.connect(n(3)).await;
+    let mut reader = tracking(&site, "").await;
+    (reader.send("EVAL_RO return 1 first\r\nEVAL_RO return 1 second")).await;
+    assert_eq!([reader.next().await, reader.next().await], ["nil", "nil"]);
+    writer.write("SET second v").await;
+    assert_eq!(reader.next().await, ">[invalidate [second]]");
+
+    let list = format!("CLIENT LIST ID {}", reader.call("CLIENT ID").await);
+    reader.send("XREAD BLOCK 0 STREAMS stream 0").await;
+    site.connect(n(1)).await.until(&list, "flags=b").await;
+    writer.write("XADD stream 1-0 f v").await;
+    while !reader.next().await.contains("1-0") {}
+    writer.write("XADD stream 2-0 f v").await;
+    assert_eq!(reader.next().await, ">[invalidate [stream]]");
+
+    for (mode, line) in [
+        ("off", "CLIENT TRACKING on"),
+        ("on OPTIN", "CLIENT CACHING yes"),
+    ] {
+        let mut reader = site.connect(n(1)).await;
+        reader.call("HELLO 3").await;
+        reader.retry(&format!("CLIENT TRACKING {mode}")).await;
+        for line in ["MULTI", line, "EXISTS key", "EXEC"] {
+            reader.call(line).await;
+        }
+        writer.write("SET key v").await;
+        assert_eq!(reader.next().await, ">[invalidate [key]]");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_mode_selects_the_keys_and_a_redirect_the_connection() {
     let site = Site::of(1).await;
     let (mut subscriber, mut idle) = (site.connect(n(1)).await, site.connect(n(1)).await);
