@@ -22,6 +22,7 @@ use stdx::Prng;
 
 pub use self::commit::Commit;
 use self::table::{OverlayTable, is_user_key};
+use crate::collections::alarm_date_ms;
 use crate::command::Command;
 use crate::events::EventFilter;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
@@ -31,7 +32,7 @@ use crate::reply::{Reply, ReplyError, Seen};
 use crate::slot::hash_slot;
 use crate::time::ClusterTime;
 pub use crate::types::optimistic::{OptimisticCommand, Stored};
-use crate::value::Meta;
+use crate::value::{Kind, Meta};
 
 /// The bytes of all records that an overlay holds.
 pub const OVERLAY_BYTES_MAX: usize = 256 << 20;
@@ -94,6 +95,8 @@ struct Entry {
     anchor: Option<usize>,
     /// The version of a user's key in the source; 0 if it is absent.
     read_version: u64,
+    /// The date at which expiry changes that version, if it ever does.
+    changes_ms: Option<u64>,
     record: Option<(Meta, Bytes)>,
     /// The first unit that used it.
     unit: Option<usize>,
@@ -197,11 +200,22 @@ impl Overlay {
         keys.map(|it| it.key.clone())
     }
 
-    /// The keys that were written, each with whether it exists now and existed before.
-    pub fn written_keys(&self) -> impl Iterator<Item = (&Bytes, bool, bool)> {
+    /// Returns true if a key, as it was read, expires or has an alarm by this date.
+    #[must_use]
+    pub fn expires_by(&self, key: &[u8], date_ms: u64) -> bool {
+        let changes_ms = self
+            .positions
+            .get(key)
+            .and_then(|at| self.entries[*at].changes_ms);
+        changes_ms.is_some_and(|it| it <= date_ms)
+    }
+
+    /// The keys that were written, each with its type if it exists now, and whether it existed.
+    pub fn written_keys(&self) -> impl Iterator<Item = (&Bytes, Option<Kind>, bool)> {
+        let kind = |entry: &Entry| entry.record.as_ref().map(|(meta, _)| meta.kind);
         let entries = self.entries.iter();
         let written = entries.filter(|it| it.is_dirty && it.anchor.is_none());
-        written.map(|it| (&it.key, it.record.is_some(), it.read_version != 0))
+        written.map(move |it| (&it.key, kind(it), it.read_version != 0))
     }
 
     /// The read whose reply [`Self::preload`] takes.
@@ -280,6 +294,13 @@ impl Overlay {
             meta.expires_ms = clock.adopt(meta.expires_ms, time);
         }
         let read_version = record.as_ref().map_or(0, |(meta, _)| meta.version);
+        let changes_ms = record.as_ref().and_then(|(meta, value)| {
+            let expiry = (meta.expires_ms != 0).then(|| clock.date_of(meta.expires_ms));
+            expiry
+                .into_iter()
+                .chain(alarm_date_ms(meta.kind, value))
+                .min()
+        });
         let key = Bytes::copy_from_slice(key);
         self.held_bytes += key.len() + value_bytes(record.as_ref()) + size_of::<Entry>();
         self.positions.insert(key.clone(), self.entries.len());
@@ -289,6 +310,7 @@ impl Overlay {
             saved_in: None,
             anchor,
             read_version,
+            changes_ms,
             record,
             unit: None,
             is_dirty: false,

@@ -68,6 +68,7 @@ impl Frontend {
             done,
             contended: Vec::new(),
             conflicts: 0,
+            expiry_conflicts: 0,
             retried_since: None,
             took: Duration::ZERO,
         };

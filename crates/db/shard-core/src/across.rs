@@ -37,7 +37,7 @@ use stdx::GroupId;
 use self::attempt::{Attempt, Restart};
 use self::locks::{Abort, Policy};
 use self::reservations::Reserved;
-pub use self::reservations::{release_keys, reserve_keys};
+pub use self::reservations::{postpone_keys, release_keys, reserve_keys};
 use self::rewrite::{Rewrite, expiry_of, holds_collection, needs_rewrite};
 pub use self::shares::merge;
 use crate::configuration::HOME;

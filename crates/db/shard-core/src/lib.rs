@@ -37,8 +37,8 @@ mod router;
 mod sizing;
 
 pub use across::{
-    Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, release_keys, reserve_keys,
-    run_across,
+    Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, postpone_keys, release_keys,
+    reserve_keys, run_across,
 };
 pub use configuration::{CONTROLLER, Configuration, Ending, Group, Handover};
 pub use error::ChangeError;

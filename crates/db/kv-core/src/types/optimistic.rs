@@ -8,9 +8,10 @@ mod command;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::command::{OptimisticCommand, Stored};
+use crate::collections::alarm_key;
 use crate::command::Command;
-use crate::execution::Execution;
-use crate::opcode::{Description, Records, opcodes};
+use crate::execution::{Execution, NewDeadline};
+use crate::opcode::{Description, Keys, Records, opcodes};
 use crate::reply::{Reply, Seen};
 use crate::table::Table;
 use crate::time::ClusterTime;
@@ -51,6 +52,11 @@ opcodes! {
             (keys: List("keys", KEY), for_ms: Number("a time")),
             Description::frees("RESERVE", "reserve"),
             Ok(Reply::Ok);
+
+        86 => [Command::Optimistic(OptimisticCommand::Postpone { keys, for_ms })]
+            (keys: List("keys", KEY), for_ms: Number("a time")),
+            Description::frees("POSTPONE", "postpone").keys(Keys::List(keys.as_slice())),
+            postpone(execution, keys, *for_ms);
 
         83 => [Command::Optimistic(OptimisticCommand::Release { key })] (key: KEY),
             Description::frees("RELEASE", "release").key(key),
@@ -156,6 +162,34 @@ fn store<T: Table>(
         versions.reached(version);
     }
     execution.table.put(key, meta, record.value)?;
+    Ok(Reply::Ok)
+}
+
+fn postpone<T: Table>(
+    execution: &mut Execution<'_, T>,
+    keys: &[&[u8]],
+    for_ms: u64,
+) -> Result<Reply, T::Error> {
+    let expires_ms = execution.time.now_ms().saturating_add(for_ms);
+    let expiring = |table: &mut T, key: &[u8]| {
+        let record = table.get(table.key(key))?;
+        let record = record.filter(|it| (1..expires_ms).contains(&it.meta.expires_ms));
+        Ok(record.map(|it| (it.meta, it.value.to_vec())))
+    };
+    for &key in keys {
+        if let Some((meta, value)) = expiring(execution.table, key)?
+            && !meta.kind.is_hidden()
+        {
+            let deadline = NewDeadline::At(expires_ms);
+            execution.retime(execution.table.key(key), meta, deadline, &value)?;
+        }
+        let (alarm, table) = (alarm_key(key), &mut *execution.table);
+        if table.has_pages()
+            && let Some((meta, value)) = expiring(table, &alarm)?
+        {
+            table.put(table.key(&alarm), Meta { expires_ms, ..meta }, &value)?;
+        }
+    }
     Ok(Reply::Ok)
 }
 

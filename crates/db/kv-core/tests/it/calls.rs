@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 use kv_core::collections::{Call, Op, Token, is_reserved, tokens};
 use kv_core::opcode::Effect;
-use kv_core::overlay::{Overlay, Source};
+use kv_core::overlay::{OptimisticCommand, Overlay, Source};
 use kv_core::shards::{Shift, ShiftStep};
 use kv_core::view::{self, View};
 use kv_core::{
@@ -86,10 +86,20 @@ fn is_one_reply(output: &[u8]) -> bool {
     left == Some(0)
 }
 
+/// All fields of the hash have expired, and its alarm has not run.
+fn with_an_expired_hash() -> Replica {
+    let mut replica = filled(3);
+    replica.apply(&call("hpexpire h 2 FIELDS 3 m0 m1 m2"), false);
+    let (keys, for_ms) = (vec![&b"h"[..]], 1_000);
+    let postpone = OptimisticCommand::Postpone { keys, for_ms };
+    replica.apply(&Command::Optimistic(postpone), false);
+    replica
+}
+
 #[test]
 fn any_arguments_give_one_reply_and_equal_replicas_and_leak_nothing() {
     let mut prng = Prng::from_seed(29);
-    for start in [filled(3), filled(200)] {
+    for start in [filled(3), filled(200), with_an_expired_hash()] {
         for op in Op::all() {
             let mut leader = Replica(start.0.clone(), start.1.clone());
             let mut follower = Replica(start.0.clone(), start.1.clone());

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 use kv_core::collections::{Op, is_reserved};
 use kv_core::machine::Sweep;
+use kv_core::overlay::OptimisticCommand;
 use kv_core::shards::{Decision, PartStep, ShiftStep};
 use kv_core::{
     Change, Command, Deadline, ExpireCondition, Expiry, ListQuery, Once, Part, Put, Recorded,
@@ -146,6 +147,28 @@ fn expiring_set() -> Sweeper {
     let mut sweeper = Sweeper::new(&filled(200), 0);
     assert_eq!(sweeper.apply(0, &expire(b"s", 1)), Reply::Integer(1));
     sweeper
+}
+
+#[test]
+fn postponed_keys_and_fields_keep_their_versions_until_the_time_is_over() {
+    let mut sweeper = Sweeper::new(&filled(200), usize::MAX);
+    for command in [
+        expire(b"s", 5),
+        expire(b"l", 500),
+        call("hpexpire h 5 FIELDS 1 m1"),
+    ] {
+        sweeper.apply(0, &command);
+    }
+    let later = sweeper.replica.1.0[&b"l"[..]].0;
+    let (keys, for_ms) = (KEYS.to_vec(), 100);
+    let postpone = OptimisticCommand::Postpone { keys, for_ms };
+    sweeper.apply(0, &Command::Optimistic(postpone));
+    let before = sweeper.replica.1.clone();
+    sweeper.apply(for_ms - 1, &Command::Tick);
+    assert!(sweeper.replica.1 == before);
+    sweeper.apply(1, &Command::Tick);
+    let [hash, list] = [b"h", b"l"].map(|key| sweeper.replica.1.0[&key[..]].0);
+    assert!(!sweeper.stores(b"s") && list == later && hash != before.0[&b"h"[..]].0);
 }
 
 #[test]

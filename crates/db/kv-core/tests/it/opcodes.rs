@@ -44,6 +44,7 @@ const OPCODES: &[(Effect, &str, &[u8], &str)] = &[
     (Effect::Reads, "k", b"\x31\x01k\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0", "start: 5, end: 6"),
     (Effect::Reads, "k", b"\x32\x01k", "Digest"),
     (Effect::Reads, "k", b"\x33\x01k", "Encoding"),
+    (Effect::Frees, "ab", b"\x56\x02\x01a\x01b\x05", "Postpone { keys: [[97], [98]], for_ms: 5"),
 ];
 
 #[test]

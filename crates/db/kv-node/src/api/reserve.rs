@@ -2,10 +2,11 @@
 
 use core::time::Duration;
 
-use shard_core::{release_keys, reserve_keys};
+use shard_core::{postpone_keys, release_keys, reserve_keys};
 
 use super::Database;
 use crate::error::ExecuteError;
+use crate::features::level::Feature;
 use crate::shards::parts::Across;
 
 impl Database {
@@ -17,6 +18,13 @@ impl Database {
     /// When a group does not answer. The caller still releases the keys.
     pub async fn reserve(&self, keys: &[&[u8]], duration: Duration) -> Result<(), ExecuteError> {
         reserve_keys(&Across(&self.home), keys, duration).await
+    }
+
+    /// Tries to keep reserved keys, and their fields, from expiring for `duration`.
+    pub async fn postpone_expiry(&self, keys: &[&[u8]], duration: Duration) {
+        if self.supports(Feature::BoundedExpiry) {
+            postpone_keys(&Across(&self.home), keys, duration).await;
+        }
     }
 
     /// Ends reservations. Those of a group that does not answer expire.

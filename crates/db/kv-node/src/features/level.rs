@@ -20,7 +20,7 @@ pub enum Feature {
     ReadLeases,
     /// Cross-shard transactions that record their decision in every group, as they commit.
     ParallelCommit,
-    /// Entries that remove a bounded number of expired keys.
+    /// Entries that remove a bounded number of expired keys, and postponing expiry for a script.
     BoundedExpiry,
 }
 

@@ -276,17 +276,28 @@ impl Host {
         let mut reply = self.node().read_anywhere(&read)?;
         let written = self.overlay.written_keys();
         let written = written.filter(|it| split(it.0).0 == self.database);
-        match (&read, &mut reply) {
-            (kv_core::Command::Keys { pattern }, Reply::Listing(page)) => {
-                let written = written.map(|(key, exists, _)| (key, exists));
+        match &mut reply {
+            Reply::Listing(page) => {
+                let written = written.map(|(key, kind, _)| (key, kind));
                 let written: BTreeMap<_, _> = written.collect();
                 page.items.retain(|item| !written.contains_key(&item.key));
-                let present = written.into_iter().filter(|it| it.1).map(|it| it.0);
-                let matching = present.filter(|key| *pattern == b"*" || glob_match(pattern, key));
-                page.items.extend(matching.cloned().map(key_only));
+                // The walk itself matches the keys of other reads.
+                let matches = |key: &[u8]| match read {
+                    kv_core::Command::Keys { pattern } => {
+                        pattern == b"*" || glob_match(pattern, key)
+                    }
+                    _ => true,
+                };
+                for (key, kind) in written {
+                    if let Some(kind) = kind.filter(|_| matches(key)) {
+                        let mut item = key_only(key.clone());
+                        item.meta.kind = kind;
+                        page.items.push(item);
+                    }
+                }
             }
-            (_, Reply::Integer(count)) => {
-                let changes = written.map(|(_, is, was)| i64::from(is) - i64::from(was));
+            Reply::Integer(count) => {
+                let changes = written.map(|(_, is, was)| i64::from(is.is_some()) - i64::from(was));
                 *count += changes.sum::<i64>();
             }
             _ => {}

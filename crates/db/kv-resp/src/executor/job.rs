@@ -61,6 +61,8 @@ pub(super) struct Job {
     /// The keys of the attempts that lost a conflict.
     pub(super) contended: Vec<Bytes>,
     pub(super) conflicts: u32,
+    /// Those of its conflicts in which one of its keys had expired, or a part of one.
+    pub(super) expiry_conflicts: u32,
     /// The time of its first conflict.
     pub(super) retried_since: Option<Instant>,
     /// The duration of its last attempt.

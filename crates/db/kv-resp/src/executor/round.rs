@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::{join_all, join3};
 use kv_commands::{Control, Handler, Lookup};
 use kv_core::database::qualify;
+use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use kv_core::overlay::{Commit, Overlay};
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::Database;
@@ -32,18 +33,30 @@ use crate::{limits, random};
 const ROUND_TIME_AIM: Duration = Duration::from_millis(20);
 const ROUND_BYTES_AIM: usize = 256 << 10;
 
-/// The keys that one round reserves or fetches in advance, and their bytes.
-const KEYS_MAX: usize = 4_096;
-const KEY_BYTES_MAX: usize = 1 << 20;
+/// The keys that one round fetches in advance, and their bytes.
+const PRELOADED_MAX: (usize, usize) = (4_096, 1 << 20);
+
+/// The keys that one round reserves, and their bytes: as many as a commit can use.
+const RESERVED_MAX: (usize, usize) = (BATCH_COMMANDS_MAX, BATCH_BYTES_MAX / 2);
 
 /// The time for which keys are reserved, besides twice the time that their jobs took.
 const RESERVATION_MARGIN: Duration = Duration::from_secs(1);
+
+/// Expiry is postponed for a job that it has aborted this often. Once is usual for any key.
+const EXPIRY_CONFLICTS_MAX: u32 = 2;
+
+/// The first postponement, besides twice the time that the job took. It doubles with each conflict.
+const POSTPONEMENT_MARGIN: Duration = Duration::from_millis(50);
+const POSTPONEMENT_MAX: Duration = Duration::from_secs(2);
+
+/// A job with more conflicts takes turns with the others, instead of going first.
+const CONFLICTS_AT_FRONT_MAX: u32 = 4;
 
 /// A job is abandoned this long after its first conflict.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 
 const CONTENDED: CommandError = CommandError::fixed(
-    "TRYAGAIN other clients changed the keys during every attempt; nothing was written",
+    "TRYAGAIN keys were changed or expired during every attempt; nothing was written",
 );
 
 type Attempt = (Job, Result<Outcome, Stop>);
@@ -98,9 +111,7 @@ impl Rounds {
             }
             return;
         }
-        let time = database.view().time();
-        let date_ms = time.date_of(database.now_ms().max(time.now_ms()));
-        let mut overlay = Overlay::new(date_ms, random::number());
+        let mut overlay = Overlay::new(date_ms(database), random::number());
         overlay.select_events(database.event_filter());
         overlay.send_clocks(database.supports(Feature::CommitClocks));
         if database.is_sharded() {
@@ -116,7 +127,11 @@ impl Rounds {
         // transaction. That must not happen to a job repeatedly.
         let excludes_new = self.jobs[0].conflicts > 1;
         let may_join = |next: &Job| {
-            !is_alone && next.with_tokens().is_none() && (next.conflicts > 0 || !excludes_new)
+            let fits = match excludes_new {
+                true => next.conflicts > 0,
+                false => next.conflicts <= CONFLICTS_AT_FRONT_MAX,
+            };
+            !is_alone && next.with_tokens().is_none() && fits
         };
         while let Some(next) = self.jobs.front()
             && (ran.is_empty() || may_join(next) && !self.is_full())
@@ -133,7 +148,8 @@ impl Rounds {
 
     /// Commits the round, and corrects the results of the jobs whose transaction failed.
     fn commit(&mut self, database: &Database, ran: &mut [Attempt], reserved: &mut BTreeSet<Bytes>) {
-        let mut commits = self.host.borrow_mut().end().commits(reserved);
+        let overlay = self.host.borrow_mut().end();
+        let mut commits = overlay.commits(reserved);
         if let (job, Ok(outcome)) = &ran[0]
             && let Some(original) = job.with_tokens()
         {
@@ -160,6 +176,11 @@ impl Rounds {
                 ran[unit].1 = Err(stop.clone());
             }
         }
+        for (job, _) in ran.iter_mut().filter(|it| it.1.is_err()) {
+            let date_ms = date_ms(database);
+            let has_expired = |key: &Bytes| overlay.expires_by(key, date_ms);
+            job.expiry_conflicts += u32::from(job.contended.iter().any(has_expired));
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -168,7 +189,7 @@ impl Rounds {
             || host.overlay.commit_bytes() + host.published_bytes > ROUND_BYTES_AIM
     }
 
-    /// Answers jobs, or puts them at the front of the queue again.
+    /// Answers jobs, or queues them again.
     fn finish(&mut self, ran: Vec<Attempt>) {
         for (mut job, result) in ran.into_iter().rev() {
             let result = match result {
@@ -180,7 +201,10 @@ impl Rounds {
                         job.conflicts += 1;
                         job.contended.sort_unstable();
                         job.contended.dedup();
-                        self.jobs.push_front(job);
+                        match job.conflicts > CONFLICTS_AT_FRONT_MAX {
+                            true => self.jobs.push_back(job),
+                            false => self.jobs.push_front(job),
+                        }
                         continue;
                     }
                     Err(CONTENDED)
@@ -193,7 +217,8 @@ impl Rounds {
 
     /// Reserves the keys of the jobs that have lost a conflict.
     fn reserve(&self, database: &Database) -> BTreeSet<Bytes> {
-        let keys = bounded(self.jobs.iter().flat_map(|job| job.contended.clone()));
+        let contended = self.jobs.iter().flat_map(|job| job.contended.clone());
+        let keys = bounded(contended, RESERVED_MAX);
         if !keys.is_empty() {
             let took: Duration = self.jobs.iter().map(|job| job.took).sum();
             let names: Vec<_> = keys.iter().map(|key| &key[..]).collect();
@@ -201,8 +226,22 @@ impl Rounds {
             if let Err(error) = self.runtime.block_on(reserving) {
                 tracing::debug!("keys could not be reserved: {error}");
             }
+            self.postpone_expiry(database);
         }
         keys
+    }
+
+    /// A reservation stops only clients. Keys that expire one after another, or a collection that
+    /// is cleaned up in the background, could still abort every attempt of the first job.
+    fn postpone_expiry(&self, database: &Database) {
+        let job = &self.jobs[0];
+        if let Some(doublings) = job.expiry_conflicts.checked_sub(EXPIRY_CONFLICTS_MAX) {
+            let margin = POSTPONEMENT_MARGIN.saturating_mul(2_u32.saturating_pow(doublings));
+            let duration = (margin + 2 * job.took).min(POSTPONEMENT_MAX);
+            let keys = bounded(job.contended.iter().cloned(), RESERVED_MAX);
+            let keys: Vec<_> = keys.iter().map(|key| &key[..]).collect();
+            (self.runtime).block_on(database.postpone_expiry(&keys, duration));
+        }
     }
 
     /// Fetches the declared keys with one request to each group. The rest is fetched on demand.
@@ -226,7 +265,7 @@ impl Rounds {
             }
         }
         keys.retain(|key| kv_commands::arguments::is_key(key));
-        let (keys, mut batch) = (bounded(keys.into_iter()), Batch::new());
+        let (keys, mut batch) = (bounded(keys.into_iter(), PRELOADED_MAX), Batch::new());
         keys.iter().for_each(|key| batch.push(&Overlay::fetch(key)));
         let fetching = frontend.handle.database().execute(batch);
         // A key that is missing here is asked for again, and its error reported then.
@@ -369,10 +408,20 @@ fn for_each_request(
     }
 }
 
-fn bounded(keys: impl Iterator<Item = Bytes>) -> BTreeSet<Bytes> {
+/// The current date by the cluster's clock.
+fn date_ms(database: &Database) -> u64 {
+    let time = database.view().time();
+    time.date_of(database.now_ms().max(time.now_ms()))
+}
+
+/// The first distinct keys, up to a count and about a number of bytes.
+fn bounded(
+    keys: impl Iterator<Item = Bytes>,
+    (count_max, bytes_max): (usize, usize),
+) -> BTreeSet<Bytes> {
     let (mut set, mut bytes) = (BTreeSet::new(), 0);
     for key in keys {
-        if set.len() == KEYS_MAX || bytes > KEY_BYTES_MAX {
+        if set.len() == count_max || bytes > bytes_max {
             break;
         }
         let length = key.len();

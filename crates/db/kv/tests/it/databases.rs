@@ -65,6 +65,8 @@ const TRANSCRIPT: &str = "\
     DBSIZE => :0
     SELECT 15 => +OK
     DBSIZE => :2
+    EVAL \"redis.call('set','c',1) redis.call('del','a','b') \
+        return redis.call('scan',0,'type','string')\" 0 => *2 $1 0 *1 $1 c
     FLUSHDB x => -ERR syntax error
     FLUSHDB ASYNC => +OK
     DBSIZE => :0

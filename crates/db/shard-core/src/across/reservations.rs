@@ -100,6 +100,24 @@ pub async fn reserve_keys<C: Coordinator>(
     taken
 }
 
+/// Postpones the expiry of reserved keys until at least `duration` from now. A group that does not
+/// answer, or refuses because of a lock or a migration, is skipped: the commit still compares
+/// versions.
+pub async fn postpone_keys<C: Coordinator>(coordinator: &C, keys: &[&[u8]], duration: Duration) {
+    let for_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let groups = Reserved::of(coordinator, keys).0.into_iter();
+    let asked = groups.map(|(group, keys)| {
+        let mut batch = Batch::new();
+        batch.push(&OptimisticCommand::priority());
+        batch.push(&Command::Optimistic(OptimisticCommand::Postpone {
+            keys,
+            for_ms,
+        }));
+        async move { drop(coordinator.ask(group, batch).await) }
+    });
+    join_all(asked.collect::<Vec<_>>()).await;
+}
+
 /// Ends reservations. Those of a group that does not answer expire.
 pub async fn release_keys<C: Coordinator>(coordinator: &C, keys: &[&[u8]]) {
     Reserved::of(coordinator, keys).release(coordinator).await;

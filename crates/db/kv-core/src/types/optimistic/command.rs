@@ -43,6 +43,14 @@ pub enum OptimisticCommand<'a> {
         /// The key.
         key: &'a [u8],
     },
+    /// Keeps some keys from changing by expiry: those that would expire within a time, or whose
+    /// alarm would run, do so at its end. Needs feature level 7. Reply: `Ok`.
+    Postpone {
+        /// The keys, which are in one group.
+        keys: Vec<&'a [u8]>,
+        /// The time, in milliseconds.
+        for_ms: u64,
+    },
     /// Emits the keyspace event of a command that ran outside the log. Reply: `Ok`.
     Notify {
         /// The key.

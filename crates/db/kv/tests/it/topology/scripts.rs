@@ -171,6 +171,58 @@ async fn a_hot_key_starves_no_script_on_three_groups() {
     everyone_progresses(SHARDED).await;
 }
 
+/// Runs a script, again only after an election.
+async fn unstarved(connection: &mut Connection, script: &str) -> String {
+    let requests = [request(script)];
+    for _ in 0..20 {
+        let reply = connection.pipeline(&requests).await.remove(0);
+        if !is_interruption(&reply) || show(&reply).contains("every attempt") {
+            return show(&reply);
+        }
+    }
+    panic!("{script} was interrupted every time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_and_fields_that_expire_one_after_another_starve_no_script() {
+    for shape in [Shape::ThreeNodes, SHARDED] {
+        let deployment = Deployment::start(shape, Transport::Plain).await;
+        let mut connection = connect(&deployment, 1).await;
+        // One of each expires every 10 ms, for longer than a script is retried.
+        let fill = |command| format!("EVAL|for n = 1, 2000 do redis.call({command}) end|0");
+        for (command, script) in [
+            (
+                "'set', 'cache:' .. n, 1, 'px', 10 * n",
+                "for _, key in ipairs(redis.call('keys', 'cache:*')) do redis.call('del', key) end",
+            ),
+            (
+                "'hsetex', 'h', 'px', 10 * n, 'fields', 1, n, 1",
+                "for _, name in ipairs(redis.call('hkeys', 'h')) do redis.call('hdel', 'h', name) end",
+            ),
+        ] {
+            ask(&mut connection, &[&fill(command)]).await;
+            let script = format!("EVAL|{script} return 'done'|0");
+            assert_eq!(unstarved(&mut connection, &script).await, "$4 done");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writer_of_the_last_of_many_keys_starves_no_script() {
+    let deployment = Deployment::start(Shape::ThreeNodes, Transport::Plain).await;
+    let (mut reader, mut writer) = (connect(&deployment, 0).await, connect(&deployment, 1).await);
+    let script = "EVAL|for n = 10000, 15000 do redis.call('get', n) end return 'done'|0";
+    let writing = async {
+        loop {
+            writer.pipeline(&[request("INCR 15000")]).await;
+        }
+    };
+    tokio::select! {
+        reply = unstarved(&mut reader, script) => assert_eq!(reply, "$4 done"),
+        () = writing => {}
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn loaded_code_is_known_everywhere_and_survives_the_leader() {
     const SHA: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
