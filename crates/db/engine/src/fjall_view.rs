@@ -77,8 +77,9 @@ impl<'a> FjallView<'a> {
         if store.has_evicted() {
             self.engine.mark_referenced(key.hash);
         }
-        let now_ms = self.state.machine.now_ms();
-        Ok(store.find(key)?.filter(|it| it.is_visible(now_ms)))
+        Ok(store
+            .find(key)?
+            .filter(|it| it.is_visible(key.bytes, self.machine())))
     }
 
     /// A lower bound on the deadlines of all keys.

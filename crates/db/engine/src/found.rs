@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use kv_core::Meta;
+use kv_core::{Meta, StateMachine};
 
 /// A record found.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -17,8 +17,8 @@ pub struct Found<'a> {
 impl Found<'_> {
     /// Whether the record is a user's key that has not expired.
     #[inline]
-    pub(crate) const fn is_visible(&self, now_ms: u64) -> bool {
-        !self.meta.kind.is_hidden() && !self.meta.is_due(now_ms)
+    pub(crate) fn is_visible(&self, key: &[u8], machine: &StateMachine) -> bool {
+        !self.meta.kind.is_hidden() && !machine.hides(key, self.meta)
     }
 }
 

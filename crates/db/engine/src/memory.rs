@@ -405,8 +405,9 @@ impl MemoryView<'_> {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
-        let now_ms = self.machine().now_ms();
-        Ok(self.find_any(key)?.filter(|it| it.is_visible(now_ms)))
+        Ok(self
+            .find_any(key)?
+            .filter(|it| it.is_visible(key, self.machine())))
     }
 
     pub(crate) fn earliest_deadline(&self) -> Option<u64> {

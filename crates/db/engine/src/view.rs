@@ -473,7 +473,7 @@ impl ReadView<'_> {
             });
         }
         let fetch = |query: &ListQuery<'_>| delegate!(self, source => source.list(query));
-        let is_live = |item: &ListItem| !item.meta.is_due(time.now_ms());
+        let is_live = |item: &ListItem| !self.machine().hides(&item.key, item.meta);
         let mut page = fetch(query)?;
         if !page.items.iter().all(is_live) {
             page = ListPage::filtered(query, is_live, fetch)?;
@@ -522,10 +522,13 @@ impl View for ReadView<'_> {
     }
 
     fn key_set_stamp(&self) -> Option<[u64; 2]> {
-        Some(match &self.0 {
+        let [instance, changes] = match &self.0 {
             Source::Memory(view) => [0, view.applied().get()],
             Source::Fjall(view) => view.key_set_stamp(),
-        })
+        };
+        // While there is a backlog, time alone makes keys disappear.
+        let time = if self.has_backlog() { self.now_ms() } else { 0 };
+        Some([instance ^ time, changes])
     }
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, EngineError> {

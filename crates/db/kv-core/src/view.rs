@@ -59,7 +59,8 @@ pub trait View {
         Ok(record.map(|(meta, value)| (meta, Cow::Owned(value.into()))))
     }
 
-    /// A record of [`Kind::Page`]. The default serves a view that does not hide them.
+    /// A stored record that may be hidden, such as one of [`Kind::Page`]. The default serves a view
+    /// that does not hide them.
     fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error> {
         self.borrow(key)
     }
@@ -347,8 +348,10 @@ fn add_to_stamp<V: View>(
 }
 
 fn key_stamp<V: View>(view: &V, key: &[u8]) -> Result<[u64; 2], V::Error> {
-    Ok(match view.record(key, false)? {
-        Some((meta, _)) => [1, meta.version],
-        None => [0, view.machine().version_floor(hash_slot(key))],
-    })
+    if let Some((meta, _)) = view.record(key, false)? {
+        return Ok([1, meta.version]);
+    }
+    // An expired key raises the floor only when it is removed.
+    let expired = view.borrow_page(key)?.map_or(0, |(meta, _)| meta.version);
+    Ok([0, expired.max(view.machine().version_floor(hash_slot(key)))])
 }

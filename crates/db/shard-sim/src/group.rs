@@ -92,8 +92,10 @@ impl Replica {
 
     /// The records that users see, in key order.
     fn records(&self) -> impl Iterator<Item = (&[u8], Meta, &[u8])> {
-        let is_visible = |meta: Meta| !meta.kind.is_hidden() && !meta.is_due(self.machine.now_ms());
-        let records = self.table.0.iter().filter(move |(_, it)| is_visible(it.0));
+        let records =
+            self.table.0.iter().filter(|(key, (meta, _))| {
+                !meta.kind.is_hidden() && !self.machine.hides(key, *meta)
+            });
         records.map(|(key, (meta, value))| (&key[..], *meta, &value[..]))
     }
 
@@ -130,7 +132,7 @@ impl View for Replica {
     }
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, Infallible> {
-        let is_gone = |meta: Meta| !meta.kind.is_hidden() && meta.is_due(self.machine.now_ms());
+        let is_gone = |meta: Meta| !meta.kind.is_hidden() && self.machine.hides(key, meta);
         let record = self.table.0.get(key).filter(|it| !is_gone(it.0));
         Ok(record.map(|(meta, value)| {
             let value = if with_value { &value[..] } else { &[] };

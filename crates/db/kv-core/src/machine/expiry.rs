@@ -14,7 +14,7 @@ use crate::command::Command;
 use crate::effects::Effect;
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
-use crate::shards::{PartStep, ShiftStep};
+use crate::shards::{Decision, PartStep, ShiftStep};
 use crate::table::Table;
 use crate::transaction::Transaction;
 use crate::value::{Kind, Meta};
@@ -72,12 +72,26 @@ impl Sweep {
 }
 
 impl StateMachine {
+    /// Returns true if a key has expired, although it is still stored.
+    ///
+    /// A key that was locked before its deadline lives on for the holder of the lock, because its
+    /// expiry may yet be postponed.
+    #[inline]
+    #[must_use]
+    pub fn hides(&self, key: &[u8], meta: Meta) -> bool {
+        meta.is_due(self.now_ms()) && !is_kept(self.shards.as_deref(), key, meta)
+    }
+
     /// Continues an entry's sweep for up to [`EXPIRE_CHUNK`] records. Returns their number.
     ///
     /// # Errors
     ///
     /// When the storage fails.
     pub fn sweep<T: Table>(&mut self, table: &mut T, sweep: &mut Sweep) -> Result<usize, T::Error> {
+        if self.is_restoring() {
+            // Nothing is visible yet, and a collection cannot be freed before its pages arrive.
+            sweep.left = sweep.left.map(|_| 0);
+        }
         let count_max = sweep.left.unwrap_or(EXPIRE_CHUNK).min(EXPIRE_CHUNK);
         let count = self.expire_in_order(table, count_max, sweep.left.is_some())?;
         sweep.left = sweep.left.map(|left| left - count);
@@ -106,11 +120,16 @@ impl StateMachine {
         table: &mut T,
         command: &Command<'_>,
     ) -> Result<usize, T::Error> {
+        if self.is_restoring() {
+            return Ok(0);
+        }
         let shards = self.shards.clone();
         let part = transaction_of(command, shards.as_deref());
         let part = part.map(|it| Command::Transaction(Box::new(it)));
+        // A prepare evaluates only the compares, and a cross-shard read goes no further.
+        let prepares = matches!(command, Command::Part(it) if is_prepare(&it.step));
         let command = part.as_ref().unwrap_or(command);
-        if needs_all(command) {
+        if !prepares && needs_all(command) {
             return self.expire_in_order(table, EXPIRE_CHUNK, true);
         }
         let (mut keys, mut count) = (Vec::new(), 0);
@@ -162,12 +181,11 @@ impl StateMachine {
         is_bounded: bool,
     ) -> Result<(), T::Error> {
         let (shards, is_restoring) = (self.shards.as_deref(), self.restoring.is_some());
-        let is_settled = |key: &[u8], due: Meta| {
-            // Views hid this key before it was locked. To postpone it would bring it back.
-            let is_gone = |it: &Shards| {
-                is_bounded && due.kind != Kind::Page && it.was_locked_after(key, due.expires_ms)
-            };
-            !is_restoring && shards.is_none_or(|it| it.refusal_of(key).is_none() || is_gone(it))
+        let is_settled = |key: &[u8], due: Meta| match is_bounded && due.kind != Kind::Page {
+            _ if is_restoring => false,
+            // To postpone a key that views hide would bring it back.
+            true => !is_kept(shards, key, due),
+            false => shards.is_none_or(|it| it.refusal_of(key).is_none()),
         };
         let mut execution = Execution {
             table: &mut *table,
@@ -219,9 +237,23 @@ fn transaction_of<'a>(
     };
     match &step.step {
         PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => Some((**part).clone()),
-        PartStep::Finish { .. } | PartStep::Commit { .. } => shards?.prepared(step.id),
+        PartStep::Finish { decision, .. } | PartStep::Commit { decision, .. } => (*decision
+            != Decision::Forget)
+            .then_some(shards?)?
+            .prepared(step.id),
         _ => None,
     }
+}
+
+const fn is_prepare(step: &PartStep<'_>) -> bool {
+    matches!(step, PartStep::Hold { .. } | PartStep::Prepare { .. })
+}
+
+/// Returns true if a key was migrating or locked before its deadline, so that no read has missed it.
+#[cold]
+fn is_kept(shards: Option<&Shards>, key: &[u8], due: Meta) -> bool {
+    shards
+        .is_some_and(|it| it.refusal_of(key).is_some() && !it.was_locked_after(key, due.expires_ms))
 }
 
 /// Returns true if a command could see keys of the backlog that it does not name.

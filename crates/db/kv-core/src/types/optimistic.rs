@@ -24,6 +24,10 @@ use crate::wire::{
 const RECORD: Text = Text("a value", crate::limits::BATCH_BYTES_MAX);
 const PAGE: Text = Text("a page", KEY.1);
 
+/// A key's postponed deadline is a multiple of this, and such a deadline is not postponed. So a
+/// series of scripts cannot keep a key alive, and no state records which keys were postponed.
+const POSTPONED_GRID_MS: u64 = 499;
+
 /// The bit of a stored record's type that says that a clock follows its times.
 const HAS_CLOCK: u8 = 0x80;
 
@@ -179,9 +183,15 @@ fn postpone<T: Table>(
     for &key in keys {
         if let Some((meta, value)) = expiring(execution.table, key)?
             && !meta.kind.is_hidden()
+            && !meta.expires_ms.is_multiple_of(POSTPONED_GRID_MS)
+            && let Some(at_ms) = expires_ms.checked_next_multiple_of(POSTPONED_GRID_MS)
         {
-            let deadline = NewDeadline::At(expires_ms);
-            execution.retime(execution.table.key(key), meta, deadline, &value)?;
+            execution.retime(
+                execution.table.key(key),
+                meta,
+                NewDeadline::At(at_ms),
+                &value,
+            )?;
         }
         let (alarm, table) = (alarm_key(key), &mut *execution.table);
         if table.has_pages()

@@ -6,8 +6,9 @@ use kv_core::machine::Sweep;
 use kv_core::overlay::OptimisticCommand;
 use kv_core::shards::{Decision, PartStep, ShiftStep};
 use kv_core::{
-    Change, Command, Deadline, ExpireCondition, Expiry, ListQuery, Once, Part, Put, Recorded,
-    Recording, Reply, RequestName, Shift, SlotSet, Transaction, begin_payload,
+    Change, Command, Deadline, ExpireCondition, Expiry, ListQuery, Once, Part, Planted, Put,
+    Recorded, Recording, Reply, RequestName, Restore, RestoreStep, Shift, SlotSet, Transaction,
+    begin_payload,
 };
 use stdx::Prng;
 
@@ -53,6 +54,11 @@ impl Sweeper {
 
     fn stores(&self, key: &[u8]) -> bool {
         self.replica.1.0.contains_key(key)
+    }
+
+    fn shows(&self, key: &[u8]) -> bool {
+        let Replica(machine, table) = &self.replica;
+        table.0.get(key).is_some_and(|it| !machine.hides(key, it.0))
     }
 
     /// Deletes all keys, and checks that no hidden record outlives them.
@@ -161,14 +167,17 @@ fn postponed_keys_and_fields_keep_their_versions_until_the_time_is_over() {
     }
     let later = sweeper.replica.1.0[&b"l"[..]].0;
     let (keys, for_ms) = (KEYS.to_vec(), 100);
-    let postpone = OptimisticCommand::Postpone { keys, for_ms };
-    sweeper.apply(0, &Command::Optimistic(postpone));
+    let postpone = Command::Optimistic(OptimisticCommand::Postpone { keys, for_ms });
+    sweeper.apply(0, &postpone);
     let before = sweeper.replica.1.clone();
     sweeper.apply(for_ms - 1, &Command::Tick);
     assert!(sweeper.replica.1 == before);
     sweeper.apply(1, &Command::Tick);
     let [hash, list] = [b"h", b"l"].map(|key| sweeper.replica.1.0[&key[..]].0);
-    assert!(!sweeper.stores(b"s") && list == later && hash != before.0[&b"h"[..]].0);
+    assert!(list == later && hash != before.0[&b"h"[..]].0);
+    // No series of postponements keeps the key alive.
+    (0..10).for_each(|_| assert_eq!(sweeper.apply(50, &postpone), Reply::Ok));
+    assert!(!sweeper.stores(b"s"));
 }
 
 #[test]
@@ -213,8 +222,65 @@ fn a_lock_postpones_the_expiry_of_a_collection_only_if_it_came_first() {
         let mut sweeper = expiring_set();
         let nothing = transaction(Vec::new());
         sweeper.part(locked_after_ms, prepare(SlotSet::all(), nothing));
-        sweeper.budget = 1;
         sweeper.apply(5, &Command::Tick);
+        assert_eq!(sweeper.shows(b"s"), lives);
+        sweeper.budget = 1;
+        sweeper.apply(0, &Command::Tick);
         assert_eq!(sweeper.stores(b"s"), lives);
     }
+}
+
+#[test]
+fn a_cross_shard_read_frees_no_backlog_and_sees_the_keys_that_it_locked_in_time() {
+    let mut sweeper = expiring_set();
+    sweeper.apply(0, &Command::Put(Put::new(b"other", b"")));
+    sweeper.apply(0, &expire(b"other", 1));
+    let hold = |id: &'static [u8], slots, read| {
+        let part = transaction(vec![read]);
+        let step = PartStep::Prepare {
+            decider: 0,
+            slots,
+            request: b"",
+            part,
+        };
+        Command::Part(Box::new(Part { id, step }))
+    };
+    sweeper.apply(0, &hold(b"key", SlotSet::default(), call("scard s")));
+    sweeper.apply(
+        5,
+        &hold(b"t", SlotSet::all(), Command::Keys { pattern: b"*" }),
+    );
+    assert!(sweeper.shows(b"s") && !sweeper.shows(b"other"));
+    let release = PartStep::Finish {
+        slot: 0,
+        decision: Decision::Forget,
+        keep_ms: 1,
+    };
+    sweeper.part(0, release);
+    assert!(sweeper.stores(b"other"));
+}
+
+#[test]
+fn a_key_that_had_expired_at_a_backup_is_not_revived_by_the_restore() {
+    let mut source = expiring_set();
+    source.apply(1, &Command::Tick);
+    let (mut state, records) = (BytesMut::new(), source.replica.1.encode(Planted::default()));
+    source.replica.0.encode(&mut state);
+    let count = source.replica.1.0.len() as u64;
+    let mut copy = Sweeper::new(&Replica::default(), 9);
+    for step in [
+        RestoreStep::Begin { state: &state },
+        RestoreStep::Records { records: &records },
+        RestoreStep::End { count },
+    ] {
+        assert_eq!(
+            copy.apply(10, &Command::Restore(Restore { id: 1, step })),
+            Reply::Ok
+        );
+    }
+    assert!(copy.shows(b"l") && !copy.shows(b"s"));
+    assert_eq!(
+        copy.apply(0, &Command::Persist { key: b"s" }),
+        Reply::Integer(0)
+    );
 }

@@ -44,7 +44,7 @@ pub enum OptimisticCommand<'a> {
         key: &'a [u8],
     },
     /// Keeps some keys from changing by expiry: those that would expire within a time, or whose
-    /// alarm would run, do so at its end. Needs feature level 7. Reply: `Ok`.
+    /// alarm would run, do so after it. A key's expiry is postponed only once. Needs feature level 7. Reply: `Ok`.
     Postpone {
         /// The keys, which are in one group.
         keys: Vec<&'a [u8]>,
