@@ -111,7 +111,7 @@ impl Raft {
     pub fn inherited(&self) -> Option<Inherited> {
         let leader = self.leading()?;
         let serves = leader.inherit_until > Instant::EPOCH && leader.transfer_target().is_none();
-        (serves && self.commit < leader.term_start && !self.withholds_reads()).then(|| Inherited {
+        (serves && self.commit < leader.term_start).then(|| Inherited {
             until: leader.inherit_until,
             committed: self.commit,
             through: leader.term_start.previous(),

@@ -149,8 +149,8 @@ impl Raft {
         (self.commit >= leader.term_start).then_some(self.commit)
     }
 
-    /// Makes reads wait whenever this node leads: it confirms none, grants no read lease and uses
-    /// no inherited lease. This lets the driver commit an entry that every read must see. The driver must not serve reads
+    /// Makes reads wait whenever this node leads: it confirms none and grants no read lease. This
+    /// lets the driver commit an entry that every read must see. The driver must not serve reads
     /// under [`Self::lease_until`] meanwhile.
     pub const fn withhold_reads(&mut self, withholds: bool) {
         self.readers.are_withheld = withholds;

@@ -35,7 +35,8 @@ pub enum Scope<'a> {
 impl Inheritance {
     /// Indexes the limbo; called once for each new leader.
     pub(crate) fn new(raft: &Raft, basis: Inherited) -> Self {
-        let mut latest_ms = 0;
+        // After a restart, any deadline may have passed while the node was down.
+        let mut latest_ms = if raft.withholds_reads() { u64::MAX } else { 0 };
         let limbo = raft.limbo_index(basis, |payload, limbo| {
             match index_entry(payload, limbo) {
                 Ok(time) => latest_ms = latest_ms.max(time),
@@ -193,6 +194,7 @@ mod tests {
     fn a_key_that_may_have_expired_in_limbo_waits() {
         check(&[entry(1_499, &[])], &["old", "brief"], &[]);
         check(&[entry(1_500, &[])], &["old", "c"], &["brief"]);
+        check(&[entry(u64::MAX, &[])], &["old", "c"], &["brief"]);
     }
 
     #[test]

@@ -105,10 +105,6 @@ pub(crate) fn a_new_leader_serves_what_is_not_in_limbo_at_once() {
         .raft(leader)
         .limbo_index(found, |_, limbo| limbo.add_everything());
     assert!(blind.holds_key(b"another"));
-    for withholds in [true, false] {
-        cluster.input(leader, |raft, _| raft.withhold_reads(withholds));
-        assert_eq!(inherited(&cluster, leader).is_none(), withholds);
-    }
     cluster.advance(6_000 * MS);
     assert_eq!(
         inherited(&cluster, leader),
