@@ -29,6 +29,10 @@ async fn two_groups() -> (TestCluster, Handle) {
     let two = change(&handle, |it| it.join(group(2), vec![n(1)])).await;
     let holders = keys_of(0).map(|key| two.holder(hash_slot(key.as_bytes())));
     assert_eq!(holders, [1, 2].map(group));
+    // Requests share a transaction only once the router knows where their keys are.
+    for key in keys_of(0) {
+        assert_eq!(get(&handle, &key).await, None);
+    }
     (cluster, handle)
 }
 
