@@ -25,8 +25,8 @@ use crate::system::RESTORES;
 /// The idle timeout of a restore, in milliseconds of cluster time.
 pub const IDLE_MS: u64 = 60_000;
 
-/// Larger versions, deadlines and times count as corruption: no real value reaches this, and sums
-/// of them cannot overflow.
+/// Larger versions and times count as corruption, and larger deadlines are reduced to this by a
+/// restore or a migration. So sums of them cannot overflow.
 pub const NUMBER_MAX: u64 = 1 << 60;
 
 /// The value of [`decision_record`] that commits a restore in all groups. Any other value aborts

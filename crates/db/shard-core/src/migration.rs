@@ -273,8 +273,9 @@ impl<H: Hands> Migration<'_, H> {
                 push(&mut batch, *id, ShiftStep::Seal { versions });
                 push(&mut batch, *id, ShiftStep::Take);
             }
-            let replies = self.hands.run(*to, batch).await?;
-            if replies.iter().any(|reply| *reply != Reply::Ok) {
+            // The source deletes its records on the strength of these replies.
+            let accepted = vec![Reply::Ok; batch.len()];
+            if self.hands.run(*to, batch).await? != accepted {
                 return Ok(None);
             }
             if takes {

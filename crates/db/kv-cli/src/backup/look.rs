@@ -63,7 +63,8 @@ fn check(from: &str) -> Result<()> {
     let (source, bytes) = Place::new(from)?.open()?;
     let mut contents = Contents::open(BufReader::new(source)).map_err(unreadable)?;
     let bar = super::bar(bytes.unwrap_or(0));
-    while contents.next().map_err(unreadable)?.is_some() {
+    while let Some(records) = contents.next().map_err(unreadable)? {
+        super::restore::require_supported(records)?;
         bar.set_position(contents.file_bytes());
     }
     bar.finish_and_clear();

@@ -112,10 +112,7 @@ pub fn check(place: &Place) -> Result<Checked> {
     let mut state = BytesMut::new();
     contents.machine().encode(&mut state);
     while let Some(records) = contents.next().map_err(unreadable)? {
-        check_records(records).context(Hint::new(
-            "the backup has data that this release does not support",
-            "restore it with the release that made it, or a newer one",
-        ))?;
+        require_supported(records)?;
         bar.set_position(contents.file_bytes());
     }
     bar.finish_and_clear();
@@ -123,6 +120,13 @@ pub fn check(place: &Place) -> Result<Checked> {
         count: contents.count(),
         state: state.freeze(),
     })
+}
+
+pub(super) fn require_supported(records: &[u8]) -> Result<()> {
+    check_records(records).context(Hint::new(
+        "the backup has data that this release does not support",
+        "restore it with the release that made it, or a newer one",
+    ))
 }
 
 /// Reads a backup once more, and sends its records in chunks.

@@ -5,7 +5,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::collections::is_reserved;
-use crate::layout::{split_value, take_record};
+use crate::layout::{put_record, split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::machine::StateMachine;
 use crate::once::may_be_answer;
@@ -23,7 +23,7 @@ pub(super) fn put_restore(buf: &mut BytesMut, restore: &Restore<'_>) {
         }
         RestoreStep::Records { records } => {
             buf.put_u8(2);
-            put_string(buf, records);
+            put_records(buf, records);
         }
         RestoreStep::End { count } => {
             buf.put_u8(3);
@@ -44,11 +44,9 @@ pub(super) fn take_restore<'a>(input: &mut &'a [u8]) -> Result<Restore<'a>, Deco
         1 => RestoreStep::Begin {
             state: take_state(input)?,
         },
-        2 => {
-            let records = take_string(input, "records", BATCH_BYTES_MAX)?;
-            check_records(records)?;
-            RestoreStep::Records { records }
-        }
+        2 => RestoreStep::Records {
+            records: take_records(input)?,
+        },
         3 => RestoreStep::End {
             count: take_number(input, "a count")?,
         },
@@ -71,12 +69,48 @@ fn take_state<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     Ok(state)
 }
 
+/// Encodes the records of a restore or a migration.
+///
+/// A write accepts deadlines beyond [`NUMBER_MAX`], and no release decodes such a record. They are
+/// therefore reduced to it, which is still 36 million years ahead.
+pub(super) fn put_records(buf: &mut BytesMut, records: &[u8]) {
+    // The records before `start` are in `reduced`.
+    let (mut reduced, mut start) = (Vec::new(), 0);
+    let (mut rest, mut offset) = (records, 0);
+    while let Some((key, stored)) = take_record(&mut rest) {
+        let end = records.len() - rest.len();
+        if let Some((mut meta, value)) = split_value(stored)
+            && meta.expires_ms > NUMBER_MAX
+        {
+            meta.expires_ms = NUMBER_MAX;
+            reduced.extend_from_slice(&records[start..offset]);
+            put_record(&mut reduced, key, meta, value);
+            start = end;
+        }
+        offset = end;
+    }
+    put_number(buf, (reduced.len() + records.len() - start) as u64);
+    buf.put_slice(&reduced);
+    buf.put_slice(&records[start..]);
+}
+
+/// Decodes and checks what [`put_records`] wrote.
+pub(super) fn take_records<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
+    let records = take_string(input, "records", BATCH_BYTES_MAX)?;
+    check_up_to(records, NUMBER_MAX)?;
+    Ok(records)
+}
+
 /// Checks records that are to be restored.
 ///
 /// # Errors
 ///
 /// When they are not exactly records within the limits, of kinds that this version knows.
-pub fn check_records(mut records: &[u8]) -> Result<(), DecodeError> {
+pub fn check_records(records: &[u8]) -> Result<(), DecodeError> {
+    check_up_to(records, u64::MAX)
+}
+
+fn check_up_to(mut records: &[u8], deadline_max: u64) -> Result<(), DecodeError> {
     while !records.is_empty() {
         let record = take_record(&mut records);
         let (key, stored) = record.ok_or(DecodeError::Truncated { what: "a record" })?;
@@ -108,7 +142,7 @@ pub fn check_records(mut records: &[u8]) -> Result<(), DecodeError> {
         let page = u64::from(meta.kind == Kind::Page && (meta.version != 0 || !is_reserved(key)));
         for (what, value, value_max) in [
             ("version", version, NUMBER_MAX),
-            ("deadline", meta.expires_ms, NUMBER_MAX),
+            ("deadline", meta.expires_ms, deadline_max),
             ("answer", answer, 0),
             ("page", page, 0),
         ] {

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::once::{put_request, take_request};
-use super::restore::check_records;
+use super::restore::{put_records, take_records};
 use super::transaction::{put_transaction, take_transaction};
 use crate::command::Command;
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
@@ -36,7 +36,7 @@ pub(super) fn put_migration(buf: &mut BytesMut, migration: &Shift<'_>) {
             buf.put_u8(3);
             put_number(buf, *round);
             put_number(buf, *now_ms);
-            put_string(buf, records);
+            put_records(buf, records);
             put_number(buf, gone.len() as u64);
             gone.iter().for_each(|key| put_string(buf, key));
         }
@@ -71,8 +71,7 @@ pub(super) fn take_migration<'a>(input: &mut &'a [u8]) -> Result<Shift<'a>, Deco
         3 => {
             let round = take_number(input, "a round")?;
             let now_ms = take_number(input, "a time")?;
-            let records = take_string(input, "records", BATCH_BYTES_MAX)?;
-            check_records(records)?;
+            let records = take_records(input)?;
             let count = take_number(input, "keys")?;
             let gone = (0..count).map(|_| take_key(input));
             ShiftStep::Records {

@@ -107,6 +107,45 @@ fn a_hash_ends_with_its_last_field_and_a_string_keeps_its_time_to_live() {
 }
 
 #[test]
+fn the_latest_deadline_that_a_write_accepts_is_restored_as_a_distant_one() {
+    let mut original = original();
+    for key in ["a", "d", "z"] {
+        original.run(&Command::Put(Put {
+            expiry: Expiry::Set(Deadline::At(i64::MAX)),
+            ..Put::new(key.as_bytes(), b"kept")
+        }));
+    }
+    let backup = original.backup();
+    assert_eq!(check_records(&backup.1.concat()), Ok(()));
+    let mut copy = Replica::at(original.now_ms);
+    copy.restore(&backup);
+    for (meta, _) in original.table.0.values_mut() {
+        meta.expires_ms = meta.expires_ms.min(NUMBER_MAX);
+    }
+    assert_eq!(copy.meta("d").unwrap().expires_ms, NUMBER_MAX);
+    for (key, record) in &original.table.0 {
+        assert_eq!(copy.table.0.get(key), Some(record));
+    }
+}
+
+#[test]
+fn a_logged_record_with_a_deadline_that_could_overflow_is_refused() {
+    let meta = Meta {
+        kind: Kind::String,
+        version: 1,
+        expires_ms: NUMBER_MAX,
+    };
+    let records = &record(b"k", meta, b"");
+    let mut bytes = BytesMut::new();
+    let step = RestoreStep::Records { records };
+    Command::Restore(Restore { id: 1, step }).encode(&mut bytes);
+    // The highest digit of the deadline.
+    *bytes.last_mut().unwrap() += 1;
+    let error = Command::decode(&mut &bytes[..]).unwrap_err();
+    assert!(error.to_string().contains("deadline"), "{error}");
+}
+
+#[test]
 fn all_of_a_backup_is_there_once_its_last_step_is_done() {
     let original = original();
     let (state, records) = original.backup();
@@ -289,7 +328,6 @@ fn records_that_could_harm_later_are_refused_when_they_come() {
     encode(&string(1, 0)).unwrap();
     encode(&string(u64::MAX, 0)).unwrap_err();
     encode(&string(0, 0)).unwrap_err();
-    encode(&string(1, u64::MAX)).unwrap_err();
     let mut newer = string(1, 0);
     // After two lengths and the key come the header version, then the kind.
     newer[4 + 4 + 1 + 1] = 99;

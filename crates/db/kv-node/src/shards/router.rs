@@ -210,7 +210,13 @@ impl ReplicaHandle {
         if !replies.is_finished() {
             self.release_read_locks(batch);
         }
-        self.finish(replies).await.map_err(failed)
+        let replies = self.finish(replies).await.map_err(failed)?;
+        if replies.len() < batch.len() {
+            // A batch ends at a command that does not decode, and so may have passed for reads.
+            tracing::error!("a request of this node cannot be decoded, and was not executed");
+            return Err(ExecuteError::NoLeader { leader: None });
+        }
+        Ok(replies)
     }
 
     /// Sends a batch to the members of a group that has no local replica.

@@ -345,6 +345,37 @@ async fn a_key_lives_no_longer_for_having_moved() {
     assert!((50_000..59_500).contains(&left), "{left} ms are left");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_with_the_latest_deadline_migrates() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    let put = Put {
+        expiry: Expiry::Set(Deadline::At(i64::MAX)),
+        ..Put::new(b"key", b"value")
+    };
+    run(&handle, &Command::Put(put)).await;
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    let slot = hash_slot(b"key");
+    assert_eq!(settled(&handle).await.holder(slot), group(2));
+    change(&handle, |it| {
+        it.assign(&[slot].into_iter().collect(), group(1))
+    })
+    .await;
+    let view = handle.database().view();
+    let expires_ms = view.get(b"key").unwrap().unwrap().meta.expires_ms;
+    assert!(expires_ms > 1 << 59, "{expires_ms}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_that_cannot_be_decoded_is_an_error_and_not_an_empty_reply() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    assert_eq!(run(&handle, &Command::Count).await, Reply::Integer(0));
+    let mut batch = Batch::new();
+    batch.push_encoded(b"\xff");
+    handle.database().ask(group(1), batch).await.unwrap_err();
+}
+
 /// Group 1 stores the locks, and other groups store the keys that they fence.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_lost_a_lock_writes_no_key_of_any_group() {

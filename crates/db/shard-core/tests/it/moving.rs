@@ -1,8 +1,11 @@
 //! Slot migration, from the target configuration to the actual one.
 
-use kv_core::{SLOT_COUNT, SlotSet};
-use shard_core::Configuration;
-use stdx::NodeId;
+use core::convert::Infallible;
+
+use futures_util::FutureExt as _;
+use kv_core::{Batch, Command, Reply, ReplyError, SLOT_COUNT, SlotSet};
+use shard_core::{Configuration, Handover, Hands, Outcome, hand_over};
+use stdx::{GroupId, NodeId};
 
 use super::controller::group;
 
@@ -25,6 +28,62 @@ fn slots_migrate_in_batches_until_all_are_at_their_target() {
     assert_eq!(count, 9);
     assert!(configuration.is_settled());
     assert_eq!(configuration.begin_handover(group(2), 1), None);
+}
+
+/// A target that gives this many replies to the batch with which it should take the slots, and
+/// afterwards says that it does not serve them.
+struct Terse(usize);
+
+impl Hands for Terse {
+    type Error = Infallible;
+
+    async fn run(&self, _: GroupId, commands: Batch) -> Result<Vec<Reply>, Infallible> {
+        let all: Vec<_> = commands.each().map(|(command, _)| command).collect();
+        Ok(match all[..] {
+            [Command::Part(_)] => vec![Reply::Error(ReplyError::Elsewhere)],
+            [_] => vec![Reply::Ok],
+            _ => vec![Reply::Ok; self.0],
+        })
+    }
+
+    async fn copy(&self, _: &Handover) -> Result<bool, Infallible> {
+        Ok(true)
+    }
+
+    fn changed(&self) -> Option<Vec<Box<[u8]>>> {
+        Some(Vec::new())
+    }
+
+    fn bring(&self, _: u64, _: u64, _: &[Box<[u8]>]) -> Result<(Batch, usize), Infallible> {
+        Ok((Batch::new(), 0))
+    }
+
+    fn versions_of(&self, _: &SlotSet) -> Vec<(u16, u64)> {
+        Vec::new()
+    }
+
+    async fn catch_up(&self) -> Result<(), Infallible> {
+        Ok(())
+    }
+
+    async fn wait(&self) -> bool {
+        false
+    }
+
+    async fn configure(
+        &self,
+        _: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
+    ) -> Result<bool, Infallible> {
+        Ok(true)
+    }
+}
+
+#[test]
+fn slots_stay_unless_the_target_acknowledges_each_final_command() {
+    let (_, handover) = two().begin_handover(group(1), 10).unwrap();
+    let outcomes = [0, 1, 2].map(|replies| hand_over(&Terse(replies), &handover).now_or_never());
+    let expected = [Outcome::Stayed(None), Outcome::Stayed(None), Outcome::Moved];
+    assert_eq!(outcomes, expected.map(|it| Some(Ok(it))));
 }
 
 #[test]
