@@ -84,7 +84,7 @@ impl Connection {
         }
         let server = self.call(Request::of("INFO server")).await?;
         match (endpoint.side, info(&server, "kontiki_version")) {
-            (Side::Source, None) => Ok(()),
+            (Side::Source, None) => self.allow_reads(&server).await,
             (Side::Source, Some(_)) => Err(self.peer.error("it is a Kontiki node, not Redis")),
             (Side::Target, None) => Err(self.peer.error("it is not a Kontiki node")),
             (Side::Target, Some(_)) => {
@@ -97,6 +97,18 @@ impl Connection {
                 Ok(())
             }
         }
+    }
+
+    /// A replica in a Redis Cluster redirects reads to its primary unless it is told not to.
+    async fn allow_reads(&mut self, server: &Value) -> Result {
+        let mode = info(server, "redis_mode").or_else(|| info(server, "server_mode"));
+        if mode.is_some_and(|it| it == "cluster") {
+            let replication = self.call(Request::of("INFO replication")).await?;
+            if info(&replication, "role").is_some_and(|it| it != "master") {
+                self.call(Request::of("READONLY")).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Runs a command that must succeed.

@@ -7,7 +7,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use kv_core::database::{DATABASES, qualify};
-use kv_core::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_core::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, SYSTEM_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
 use rdb::{Element, Event, Writer};
 
 use crate::deadlines::Holds;
@@ -80,7 +80,14 @@ impl Converter {
             }
             Event::Auxiliary(..) => {}
             Event::Library(source) => {
-                plan.write(0, Request::of("FUNCTION LOAD REPLACE").arg(source.to_vec()));
+                let request = Request::of("FUNCTION LOAD REPLACE").arg(source.to_vec());
+                if source.len() > SYSTEM_VALUE_BYTES_MAX {
+                    let name = request.summary();
+                    plan.losses
+                        .push(format!("{name}: a library is limited to 256 KiB"));
+                } else {
+                    plan.write(0, request);
+                }
             }
             Event::Key {
                 database,
@@ -250,6 +257,18 @@ mod tests {
         }
         converter.convert(Event::End(Ok(())), &mut plan);
         plan
+    }
+
+    #[test]
+    fn a_library_above_the_limit_is_a_loss_without_asking_the_cluster() {
+        let (mut converter, mut plan) = (Converter::new(Expiry::At(10)), Plan::default());
+        for bytes in [SYSTEM_VALUE_BYTES_MAX, SYSTEM_VALUE_BYTES_MAX + 1] {
+            let mut source = b"#!lua name=large\n".to_vec();
+            source.resize(bytes, b' ');
+            converter.convert(Event::Library(&source), &mut plan);
+        }
+        assert_eq!((plan.writes.len(), plan.losses.len()), (1, 1));
+        assert!(plan.losses[0].contains("name=large"), "{:?}", plan.losses);
     }
 
     #[test]

@@ -33,7 +33,10 @@ const WIDE: [&str; 3] = ["FLUSHALL", "FLUSHDB", "SWAPDB"];
 const CODE: [&str; 2] = ["FUNCTION", "SCRIPT"];
 
 /// Commands that may use a database besides the selected one.
-const CROSSING: [&str; 5] = ["COPY", "MOVE", "EVAL", "EVALSHA", "FCALL"];
+const CROSSING: [&str; 4] = ["MOVE", "EVAL", "EVALSHA", "FCALL"];
+
+/// The start of the refusal of an atomic `FLUSHDB` in a large cluster.
+const TOO_MANY_KEYS: &str = "ERR SWAPDB, and FLUSHDB";
 
 pub(crate) struct Target {
     client: Client,
@@ -46,6 +49,8 @@ pub(crate) struct Target {
     /// keeps transactions large when the source alternates between databases.
     waiting: [Vec<Request>; DATABASES as usize],
     waiting_bytes: usize,
+    /// A waiting command uses another database, so only one database may have waiting commands.
+    has_crossing: bool,
 }
 
 /// The result of a transaction.
@@ -71,6 +76,7 @@ impl Target {
             sequence: 0,
             waiting: Default::default(),
             waiting_bytes: 0,
+            has_crossing: false,
         })
     }
 
@@ -110,7 +116,7 @@ impl Target {
     pub(crate) async fn apply(&mut self, plan: Plan) -> Result {
         self.report.count(&plan);
         for (database, request) in plan.writes {
-            let (bytes, crosses) = (request.bytes(), request.has(0, &CROSSING));
+            let (bytes, crosses) = (request.bytes(), crosses_databases(&request));
             let is_alone = request.has(0, &WIDE) || request.has(0, &CODE);
             if request.0.iter().map(Bytes::len).sum::<usize>() > BATCH_BYTES_MAX {
                 self.lose(database, &request, "the command exceeds 16 MiB");
@@ -118,7 +124,8 @@ impl Target {
             }
             let is_full = self.waiting_bytes + bytes > TRANSACTION_BYTES_AIM
                 || self.waiting[usize::from(database)].len() >= TRANSACTION_COMMANDS_MAX;
-            if is_alone || crosses || is_full {
+            let needs_order = (crosses || self.has_crossing) && self.waits_beside(database);
+            if is_alone || needs_order || is_full {
                 self.commit_waiting().await?;
             }
             if is_alone {
@@ -127,11 +134,15 @@ impl Target {
             }
             self.waiting[usize::from(database)].push(request);
             self.waiting_bytes += bytes;
-            if crosses {
-                self.commit_waiting().await?;
-            }
+            self.has_crossing |= crosses;
         }
         self.commit_waiting().await
+    }
+
+    /// Returns true if commands for another database are waiting.
+    fn waits_beside(&self, database: u8) -> bool {
+        let mut all = (0..DATABASES).zip(&self.waiting);
+        all.any(|(other, requests)| other != database && !requests.is_empty())
     }
 
     /// Deletes the markers. `SWAPDB` may have moved one to any database.
@@ -155,8 +166,9 @@ impl Target {
         let replies = self.client.pipeline(database, &[sent]).await?;
         // A repeated `FUNCTION DELETE` finds nothing, and has the wanted result.
         match error_of(&replies[0]).filter(|it| it != "ERR Library not found") {
-            // The cluster has too many keys for an atomic one.
-            Some(_) if request.has(0, &["FLUSHDB"]) => self.delete_all(database).await?,
+            Some(text) if request.has(0, &["FLUSHDB"]) && text.starts_with(TOO_MANY_KEYS) => {
+                self.delete_all(database).await?;
+            }
             Some(text) => self.lose(database, request, &text),
             None => {}
         }
@@ -177,7 +189,7 @@ impl Target {
     }
 
     async fn commit_waiting(&mut self) -> Result {
-        self.waiting_bytes = 0;
+        (self.waiting_bytes, self.has_crossing) = (0, false);
         for (database, requests) in (0..DATABASES).zip(take(&mut self.waiting)) {
             // The parts that are left, the next one last.
             let mut parts = vec![requests];
@@ -262,12 +274,20 @@ impl Target {
 
     fn lose(&self, database: u8, request: &Request, reason: &str) {
         let text = format!("{} in database {database}: {reason}", request.summary());
-        // An unknown command may have changed more than keys, such as a module's index.
-        let changes_only_keys = !request.has(0, &CODE) && !reason.starts_with("ERR unknown");
-        if self.expects_repair && changes_only_keys {
+        // The comparison covers only the keys of the cluster's databases. An unknown command may
+        // have changed more, such as a module's index.
+        let is_repairable = !request.has(0, &CODE)
+            && !reason.starts_with("ERR unknown")
+            && !reason.starts_with("ERR DB index is out of range");
+        if self.expects_repair && is_repairable {
             self.report.refuse(&text);
         } else {
             self.report.lose(&text);
         }
     }
+}
+
+fn crosses_databases(request: &Request) -> bool {
+    let names_database = || (3..request.0.len()).any(|at| request.has(at, &["DB"]));
+    request.has(0, &CROSSING) || request.has(0, &["COPY"]) && names_database()
 }

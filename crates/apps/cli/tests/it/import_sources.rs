@@ -33,7 +33,7 @@ struct Following {
 impl Following {
     /// The source replicates `MSET` under a name whose arguments the target rejects.
     fn start(flags: &str) -> Option<Self> {
-        let options = "--repl-diskless-sync no --rename-command mset xdelex";
+        let options = "--repl-diskless-sync no --databases 32 --rename-command mset xdelex";
         let redis = Redis::start_with(&options.split(' ').collect::<Vec<_>>())?;
         let dir = Workdir::new();
         let cluster = Cluster::start(&dir.path("cluster"), 1);
@@ -144,6 +144,42 @@ fn without_the_comparison_a_refused_command_is_a_loss() {
     it.write("XDELEX a 1 b 2");
     let log = it.cut_over(1);
     assert!(log.contains("not imported: XDELEX \"a\""), "{log}");
+}
+
+#[test]
+fn a_key_that_leaves_for_a_database_above_15_is_a_loss() {
+    let Some(mut it) = Following::start("") else {
+        return;
+    };
+    it.write("SET a 1|MOVE a 20|SET b 1|COPY b b DB 20|SELECT 1|SET c 1|SWAPDB 1 21");
+    let log = it.cut_over(1);
+    for command in ["MOVE", "COPY", "SWAPDB"] {
+        assert!(log.contains(&format!("not imported: {command}")), "{log}");
+    }
+}
+
+#[test]
+fn commands_between_databases_share_transactions_and_keep_their_order() {
+    let Some(mut it) = Following::start("") else {
+        return;
+    };
+    let moves: Vec<_> = (0..200)
+        .map(|n| format!("SET k{n} a|COPY k{n} c{n}|MOVE k{n} 1"))
+        .collect();
+    it.write(&format!(
+        "MULTI|SELECT 2|{}|SELECT 1|APPEND k0 b|SELECT 0|SET x a|SELECT 1|COPY k0 x DB 0 REPLACE\
+         |SELECT 0|APPEND x c|EXEC",
+        moves.join("|")
+    ));
+    wait_until("the last write", || {
+        call::<Option<String>>(&mut it.target, "GET x").is_some_and(|it| it == "abc")
+    });
+    let info: redis::InfoDict = call(&mut it.target, "INFO commandstats");
+    let calls: String = info.get("cmdstat_exec").unwrap();
+    let calls = calls.split(['=', ',']).nth(1).unwrap();
+    assert!(calls.parse::<u32>().unwrap() < 100, "{calls} transactions");
+    let log = it.cut_over(0);
+    assert!(!log.contains("copied again"), "{log}");
 }
 
 #[test]
