@@ -56,7 +56,7 @@ pub enum ChangeError {
         group: GroupId,
     },
     /// There are fewer nodes than replicas.
-    #[error("group {} can't have {replicas} replicas: there are {nodes} nodes for them{}", group.get(), beside(drained))]
+    #[error("group {} can't have {replicas} replicas: there are {nodes} nodes for them{}; add a node, or lower --replicas", group.get(), beside(drained))]
     FewNodes {
         /// The group.
         group: GroupId,

@@ -65,7 +65,11 @@ pub struct Failed {
 impl Failed {
     pub(super) fn new(status: &Status) -> Self {
         // The underlying connection error is more useful than "transport error".
-        let mut message = status.message().to_owned();
+        let mut message = match status.message() {
+            // As from a gRPC server of another kind.
+            "" => status.code().description().to_owned(),
+            message => message.to_owned(),
+        };
         for cause in chain(status).skip(1) {
             let text = cause.to_string();
             if !message.contains(&text) {

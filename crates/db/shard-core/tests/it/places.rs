@@ -176,7 +176,7 @@ fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
     for (refused, text) in [
         (
             back.join_anywhere(group(9), &homes, Some(7)),
-            "group 9 can't have 7 replicas: there are 6 nodes for them",
+            "group 9 can't have 7 replicas: there are 6 nodes for them; add a node, or lower --replicas",
         ),
         (
             five.drain(NodeId::new(7), &homes, None),
@@ -184,7 +184,7 @@ fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
         ),
         (
             cluster(3, &[nodes(1..=3)]).drain(NodeId::new(3), &homes, None),
-            "group 2 can't have 3 replicas: there are 2 nodes for them",
+            "group 2 can't have 3 replicas: there are 2 nodes for them; add a node, or lower --replicas",
         ),
     ] {
         assert_eq!(refused.unwrap_err().to_string(), text);
@@ -262,7 +262,7 @@ fn a_drained_node_stays_empty_until_an_administrator_says_otherwise() {
             .unwrap_err()
             .to_string(),
         "group 2 can't have 3 replicas: there are 2 nodes for them \
-         (drained: 4, 5, until `kontiki shard balance --nodes`)"
+         (drained: 4, 5, until `kontiki shard balance --nodes`); add a node, or lower --replicas"
     );
     let named = more.place(group(2), nodes([1, 2, 4])).unwrap();
     assert_eq!(named.drained, set([5]));
