@@ -49,9 +49,28 @@ impl<H: Host> Group<H> {
         committed: Committed,
         now: impl Fn() -> Instant,
     ) -> Result<(), H::Error> {
+        self.apply_interleaved(committed, now, |_| {})
+    }
+
+    /// Like [`Self::apply`], but calls `between` before each further entry once clients have been
+    /// answered. It may [propose](Self::propose) their next requests, which are then synced while
+    /// the remaining entries are applied.
+    ///
+    /// # Errors
+    ///
+    /// When the state machine fails.
+    pub fn apply_interleaved(
+        &mut self,
+        committed: Committed,
+        now: impl Fn() -> Instant,
+        mut between: impl FnMut(&mut Self),
+    ) -> Result<(), H::Error> {
         let mut last = LogIndex::ZERO;
         let mut answered = 0;
         for entry in committed.entries {
+            if answered > 0 {
+                between(self);
+            }
             last = entry.index;
             self.applied_bytes += entry.encoded_len() as u64;
             answered += self.apply_entry(&entry, &now)?;

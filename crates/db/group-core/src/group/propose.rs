@@ -15,13 +15,14 @@ use crate::host::{Host, Notice};
 
 /// An entry takes no further submission once it has this many commands. Replies leave entry by
 /// entry, so the frontends work while the rest of the batch is applied. The entries of a batch
-/// still share one fsync.
+/// still share one fsync. Queued commands that fill an entry are proposed without waiting.
 const ENTRY_COMMANDS_TARGET: usize = 200;
 
 /// Submissions that are queued until the previous entry is applied.
 pub(super) struct Queued<W> {
     pub(super) submissions: Vec<(W, Batch)>,
     bytes: usize,
+    commands: usize,
     /// The deadline of the oldest.
     pub(super) due: Option<Instant>,
 }
@@ -31,6 +32,7 @@ impl<W> Queued<W> {
         Self {
             submissions: Vec::new(),
             bytes: 0,
+            commands: 0,
             due: None,
         }
     }
@@ -43,8 +45,14 @@ impl<W> Queued<W> {
     pub(super) fn receiver(&mut self) -> impl FnMut(W, Batch) {
         |writer, batch| {
             self.bytes += batch.bytes().len();
+            self.commands += batch.len();
             self.submissions.push((writer, batch));
         }
+    }
+
+    /// Whether the queue is worth an entry of its own.
+    const fn fills_entry(&self) -> bool {
+        self.bytes >= GATHERED_BYTES_MAX || self.commands >= ENTRY_COMMANDS_TARGET
     }
 
     /// Whether the queue is as long as the inbox may be.
@@ -133,7 +141,7 @@ impl<H: Host> Group<H> {
                 }
             }
             return is_long;
-        } else if self.enough(now) > 0 && self.held.bytes < GATHERED_BYTES_MAX {
+        } else if self.enough(now) > 0 && !self.held.fills_entry() {
             let delay = self.timing.wait_max(self.config.entry_delay);
             if now < *self.held.due.get_or_insert_with(|| now.after(delay)) {
                 return false;

@@ -156,10 +156,18 @@ pub(crate) struct Trio {
     pub(crate) now: Instant,
     /// The partitioned node.
     pub(crate) away: Option<usize>,
+    /// A submission that arrives between two applied entries: its writer and its commands.
+    pub(crate) arriving: Option<(u8, usize)>,
 }
 
 pub(crate) const fn id(at: usize) -> NodeId {
     NodeId::new(at as u64 + 1)
+}
+
+pub(crate) fn increments(commands: usize) -> Batch {
+    let mut batch = Batch::new();
+    (0..commands).for_each(|_| batch.push(&Command::Increment { key: b"n", by: 1 }));
+    batch
 }
 
 impl Trio {
@@ -201,6 +209,7 @@ impl Trio {
             shown: Default::default(),
             now,
             away: None,
+            arriving: None,
         }
     }
 
@@ -221,9 +230,7 @@ impl Trio {
 
     /// Submits a batch of `commands` increments.
     pub(crate) fn submit(&mut self, at: usize, writer: u8, commands: usize) {
-        let mut batch = Batch::new();
-        (0..commands).for_each(|_| batch.push(&Command::Increment { key: b"n", by: 1 }));
-        self.groups[at].propose(self.now, [(writer, batch)]);
+        self.groups[at].propose(self.now, [(writer, increments(commands))]);
     }
 
     pub(crate) fn until(&mut self, is_so: impl Fn(&Self) -> bool) {
@@ -259,7 +266,12 @@ impl Trio {
             group.raft.on_persisted(now, persist.into_durable());
         }
         while let Some(committed) = group.poll_committed() {
-            let Ok(()) = group.apply(committed, || now);
+            let between = |group: &mut Group<Notebook>| {
+                let arrived = self.arriving.take();
+                group.propose(now, arrived.map(|(writer, n)| (writer, increments(n))));
+            };
+            let Ok(()) = group.apply_interleaved(committed, || now, between);
+            busy = true;
         }
         busy |= group.settle(now, None);
         self.shown[at] = group.publish();

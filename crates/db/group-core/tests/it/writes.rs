@@ -6,7 +6,7 @@ use group_core::{Config, ExecuteError, Host as _, Outcome};
 use kv_core::Reply;
 use raft::{Lease, LeasePolicy};
 
-use crate::trio::{CONFIG, MS, Trio, id};
+use crate::trio::{CONFIG, MS, Trio, id, increments};
 
 fn counted(counts: &[i64]) -> Outcome {
     Ok(counts.iter().copied().map(Reply::Integer).collect())
@@ -66,12 +66,41 @@ fn a_batch_of_many_commands_is_split_between_submissions() {
         entry_target: 1 << 20,
         ..CONFIG
     });
-    for (writer, commands) in [(1, 1), (2, 150), (3, 50), (4, 250), (5, 1)] {
-        trio.submit(0, writer, commands);
-    }
+    trio.submit(0, 1, 1);
+    let batch = [(2, 150), (3, 50), (4, 250), (5, 1)];
+    trio.groups[0].propose(trio.now, batch.map(|(writer, n)| (writer, increments(n))));
     trio.pass(Duration::ZERO);
     assert_eq!(trio.groups[0].host.entries, [1, 2, 1, 1]);
     assert_eq!(trio.groups[0].host.writes.len(), 5);
+}
+
+#[test]
+fn commands_that_fill_an_entry_do_not_wait_for_the_one_in_flight() {
+    let mut trio = Trio::new(Config {
+        entry_target: 1 << 20,
+        ..CONFIG
+    });
+    trio.submit(0, 1, 1);
+    trio.submit(0, 2, 199);
+    assert_eq!(trio.groups[0].host.entries, [1]);
+    trio.submit(0, 3, 1);
+    assert_eq!(trio.groups[0].host.entries, [1, 2]);
+}
+
+#[test]
+fn commands_proposed_between_two_applied_entries_follow_both() {
+    let mut trio = Trio::new(CONFIG);
+    trio.submit(0, 1, 1);
+    trio.submit(0, 2, 200);
+    trio.arriving = Some((3, 200));
+    trio.pass(Duration::ZERO);
+    let counts: Vec<_> = (1..=401).collect();
+    let expected = [
+        (1, counted(&counts[..1])),
+        (2, counted(&counts[1..201])),
+        (3, counted(&counts[201..])),
+    ];
+    assert_eq!(trio.groups[0].host.writes, expected);
 }
 
 #[test]

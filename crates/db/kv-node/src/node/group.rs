@@ -241,8 +241,12 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
     Group::new(shell.replica.group, raft, config, shell)
 }
 
-/// Applies committed entries, and notifies the rest of the node.
-pub(crate) fn apply(group: &mut Group, committed: Committed) -> Result<(), EngineError> {
+/// Applies committed entries as [`Group::apply_interleaved`] does, and notifies the rest of the node.
+pub(crate) fn apply(
+    group: &mut Group,
+    committed: Committed,
+    between: impl FnMut(&mut Group),
+) -> Result<(), EngineError> {
     let began = std::time::Instant::now();
     let count = committed.entries.len();
     let leading = group.is_leader();
@@ -250,7 +254,7 @@ pub(crate) fn apply(group: &mut Group, committed: Committed) -> Result<(), Engin
         let entries = committed.entries.clone();
         Some(Record::Applied { leading, entries })
     });
-    group.apply(committed, clock::now)?;
+    group.apply_interleaved(committed, clock::now, between)?;
     let replica = &group.host.replica;
     let total = group.applied_bytes();
     let bytes = total - replica.applied_bytes.swap(total, Ordering::Relaxed);

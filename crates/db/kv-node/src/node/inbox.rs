@@ -267,6 +267,15 @@ impl Inbox {
         Poll::Pending
     }
 
+    /// Takes the submissions for one group, in their order.
+    pub(crate) fn take_submissions(&self, group: GroupId) -> Vec<Submission> {
+        let mut state = self.state.lock();
+        let submissions = &mut state.waiting.submissions;
+        let taken: Vec<_> = submissions.extract_if(.., |it| it.group == group).collect();
+        state.submission_bytes -= taken.iter().map(|it| it.batch.bytes().len()).sum::<usize>();
+        taken
+    }
+
     /// Takes everything. `drained` must be empty; its buffers become the inbox's.
     pub(crate) fn take(&self, drained: &mut Drained) {
         debug_assert!(
@@ -378,6 +387,28 @@ mod tests {
         let mut drained = Drained::default();
         inbox.take(&mut drained);
         assert_eq!((drained.submissions.len(), drained.messages.len()), (2, 1));
+    }
+
+    #[test]
+    fn one_groups_submissions_are_taken_and_leave_room() {
+        let inbox = inbox();
+        let submit = |group| {
+            let (mut batch, (answer, _)) = (kv_core::Batch::new(), ReplySender::channel());
+            batch.put(b"k", b"");
+            let submission = Submission {
+                group: GroupId::new(group),
+                batch,
+                responder: Responder::Local { answer },
+            };
+            inbox.submit(submission).is_ok()
+        };
+        assert_eq!([1, 2, 1].map(submit), [true, true, false]);
+        assert_eq!(inbox.take_submissions(GroupId::new(1)).len(), 1);
+        assert!(submit(3));
+        let mut drained = Drained::default();
+        inbox.take(&mut drained);
+        let groups = drained.submissions.iter().map(|it| it.group.get());
+        assert_eq!(groups.collect::<Vec<_>>(), [2, 3]);
     }
 
     #[test]

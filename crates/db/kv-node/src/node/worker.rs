@@ -65,6 +65,9 @@ const STATUS_PERIOD: Duration = Duration::from_millis(20);
 /// The time for which a graceful shutdown waits for proposals in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A turn that has taken longer accepts no submissions: their timeouts would count from its start.
+const TURN_AGE_MAX: Duration = Duration::from_millis(20);
+
 /// The Raft thread.
 pub(crate) struct Worker {
     pub(crate) shared: Arc<Shared>,
@@ -452,7 +455,7 @@ impl Worker {
             }
             // Apply before sending, so that local readers rarely have to wait for an apply.
             for group in groups.awake() {
-                busy |= self.apply(group)?;
+                busy |= self.apply(now, group)?;
                 if group.id == HOME_GROUP {
                     self.shared.check_roster(group.raft.membership());
                 }
@@ -512,11 +515,12 @@ impl Worker {
         }
     }
 
-    fn apply(&mut self, group: &mut Group) -> Result<bool, String> {
+    fn apply(&mut self, now: Instant, group: &mut Group) -> Result<bool, String> {
         let before = group.applied_bytes();
         let mut busy = false;
         while let Some(committed) = group.poll_committed() {
-            group::apply(group, committed).map_err(|error| {
+            let between = |group: &mut Group| self.propose_arrivals(now, group);
+            group::apply(group, committed, between).map_err(|error| {
                 let damaged = &group.host.replica.node.damaged;
                 damaged.fetch_or(error.is_damage(), Ordering::AcqRel);
                 describe(&error)
@@ -528,6 +532,25 @@ impl Worker {
             self.checkpointer.applied(self.applied_bytes);
         }
         Ok(busy)
+    }
+
+    /// Passes a group the submissions that arrived while it applied an entry, and starts the log
+    /// write if they fill the next.
+    fn propose_arrivals(&mut self, now: Instant, group: &mut Group) {
+        if clock::now().since(now) > TURN_AGE_MAX {
+            return;
+        }
+        let arrived = self.shared.inbox.take_submissions(group.id);
+        if arrived.is_empty() {
+            return;
+        }
+        group.propose(now, arrived.into_iter().map(|it| (it.responder, it.batch)));
+        while let Some(persist) = group.raft.poll_persist() {
+            self.writes.push(Job::Persist(group.id, persist));
+        }
+        if !self.writes.is_empty() {
+            self.log.push(&mut self.writes);
+        }
     }
 
     /// Dispatches the work that needs a disk.
