@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use backup::Contents;
 use clap::Subcommand;
 use engine::SnapshotReader;
@@ -15,9 +15,11 @@ use kv_core::{ClusterTime, Kind, Meta};
 use serde::Serialize;
 
 use super::place::Place;
+use super::restore::{LACKS_SLOTS, lacks_slots, require_supported};
 use super::unreadable;
 use crate::counted::counted;
 use crate::date::Date;
+use crate::error::Hint;
 use crate::watch::Text;
 
 /// Keys and values are truncated to these lengths unless full output is requested.
@@ -62,9 +64,13 @@ pub(super) fn run(look: Inspect) -> Result<ExitCode> {
 fn check(from: &str) -> Result<()> {
     let (source, bytes) = Place::new(from)?.open()?;
     let mut contents = Contents::open(BufReader::new(source)).map_err(unreadable)?;
+    ensure!(
+        !lacks_slots(contents.machine()),
+        Hint::new(LACKS_SLOTS, "take a new backup")
+    );
     let bar = super::bar(bytes.unwrap_or(0));
     while let Some(records) = contents.next().map_err(unreadable)? {
-        super::restore::require_supported(records)?;
+        require_supported(records)?;
         bar.set_position(contents.file_bytes());
     }
     bar.finish_and_clear();

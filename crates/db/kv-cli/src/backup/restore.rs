@@ -16,6 +16,7 @@ use bytes::{Bytes, BytesMut};
 use clap::Args;
 use indicatif::ProgressBar;
 use kv::client::{Client, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
+use kv_core::StateMachine;
 use kv_core::codec::check_records;
 use kv_core::restore::copy_records;
 use tokio::sync::mpsc;
@@ -28,6 +29,9 @@ use crate::counted::counted;
 use crate::date::Date;
 use crate::error::Hint;
 use crate::serve::Signals;
+
+pub(super) const LACKS_SLOTS: &str =
+    "the backup lacks the keys of slots that migrated while it was made";
 
 /// Bytes of records per step: the size of the log entries that nodes build.
 const STEP_BYTES: usize = 1 << 20;
@@ -111,6 +115,9 @@ pub fn check(place: &Place) -> Result<Checked> {
     let (mut contents, bar) = open(place)?;
     let mut state = BytesMut::new();
     contents.machine().encode(&mut state);
+    if lacks_slots(contents.machine()) {
+        eprintln!("warning: {LACKS_SLOTS}; the other keys are restored");
+    }
     while let Some(records) = contents.next().map_err(unreadable)? {
         require_supported(records)?;
         bar.set_position(contents.file_bytes());
@@ -120,6 +127,11 @@ pub fn check(place: &Place) -> Result<Checked> {
         count: contents.count(),
         state: state.freeze(),
     })
+}
+
+/// Earlier releases could miss a cluster's first slot migration during a backup.
+pub(super) fn lacks_slots(state: &StateMachine) -> bool {
+    StateMachine::unite(&[state]).is_none()
 }
 
 pub(super) fn require_supported(records: &[u8]) -> Result<()> {

@@ -1,7 +1,5 @@
 //! Membership, shard and zone changes, backup, restore and shutdown.
 
-use std::sync::Arc;
-
 use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
 use raft::{Lease, LeaseClock, LeasePolicy, Zone, ZoneChange};
 use shard_core::{ChangeError, Configuration};
@@ -166,13 +164,10 @@ impl Admin {
     ///
     /// When a group's snapshot is not available.
     pub async fn backup(&self) -> Result<BackupSource, SupplyError> {
-        let engine = Arc::clone(&self.home.replica.engine);
         Ok(BackupSource(if self.home.is_sharded() {
             Data::Groups(self.home.supplies().await?)
-        } else if self.home.was_sharded() {
-            Data::United(engine)
         } else {
-            Data::Group(engine)
+            Data::Home(self.home.clone(), tokio::runtime::Handle::current())
         }))
     }
 

@@ -1,19 +1,21 @@
 //! The data that a backup is made from.
 
 use core::fmt;
-use std::sync::Arc;
+use std::io;
 
-use engine::{Engine, EngineError, SnapshotSource, Union};
+use engine::{EngineError, SnapshotSource, Union};
+use kv_core::SlotSet;
+use tokio::runtime::Handle;
 
+use crate::node::handle::ReplicaHandle;
 use crate::shards::supply::Supply;
 
 /// The data of a cluster, ready to be read as one snapshot.
 pub struct BackupSource(pub(super) Data);
 
 pub(super) enum Data {
-    Group(Arc<dyn Engine>),
-    /// One group that owns all slots again. Its sharding records are omitted from the backup.
-    United(Arc<dyn Engine>),
+    /// The home group had all slots when the backup began.
+    Home(ReplicaHandle, Handle),
     Groups(Vec<Supply>),
 }
 
@@ -28,7 +30,7 @@ impl BackupSource {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         match &self.0 {
-            Data::Group(engine) | Data::United(engine) => engine.stats().data_bytes,
+            Data::Home(home, _) => home.replica.engine.stats().data_bytes,
             Data::Groups(supplies) => supplies.iter().map(|it| it.data_bytes).sum(),
         }
     }
@@ -39,10 +41,28 @@ impl BackupSource {
     ///
     /// When a group's snapshot cannot be written or read.
     pub fn snapshot(self) -> Result<Box<dyn SnapshotSource>, EngineError> {
-        Ok(match self.0 {
-            Data::Group(engine) => engine.snapshot()?,
-            Data::United(engine) => Box::new(Union::open([engine.snapshot()?])?),
-            Data::Groups(supplies) => Box::new(Union::open(supplies)?),
-        })
+        let supplies = match self.0 {
+            Data::Groups(supplies) => supplies,
+            Data::Home(home, runtime) => {
+                if let Some(snapshot) = whole_snapshot(&home)? {
+                    return Ok(snapshot);
+                }
+                let supplies = runtime.block_on(home.supplies());
+                supplies.map_err(|error| EngineError::SnapshotRead(io::Error::other(error)))?
+            }
+        };
+        Ok(Box::new(Union::open(supplies)?))
     }
+}
+
+/// The home group's snapshot, unless slots have left the group while it waited for a checkpoint.
+fn whole_snapshot(home: &ReplicaHandle) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
+    let snapshot = home.replica.engine.snapshot()?;
+    let has_all = home.view().slots().map(|slots| *slots == SlotSet::all());
+    Ok(match has_all {
+        Some(false) => None,
+        None if !home.was_sharded() => Some(snapshot),
+        // This verifies the snapshot's own slots, and omits the sharding records.
+        _ => Some(Box::new(Union::open([snapshot])?)),
+    })
 }

@@ -214,7 +214,12 @@ impl ReplicaHandle {
             for supply in &mut supplies {
                 supply.ready().await?;
             }
-            if self.run_barrier(&barrier, &groups).await? {
+            if !self.run_barrier(&barrier, &groups).await? {
+                continue;
+            }
+            // Slots may have moved to a group that joined during the checkpoints.
+            let needed = with_data(&self.certain_shards().await?.configuration);
+            if needed.iter().all(|group| groups.contains(group)) {
                 return Ok(supplies);
             }
         }
@@ -234,7 +239,8 @@ impl ReplicaHandle {
         let nodes = known.configuration.groups.get(&group);
         let nodes: Vec<NodeId> = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
         let mut reason = "no node has it".into();
-        for node in nodes {
+        let own = self.node().identity.node;
+        for node in nodes.into_iter().filter(|node| *node != own) {
             let (source, mut supply) = Supply::new(barrier);
             let transport = self.transport.clone();
             self.transport

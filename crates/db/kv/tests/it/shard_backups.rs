@@ -235,6 +235,23 @@ async fn a_backup_shows_one_moment_of_all_groups_while_money_and_slots_move() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_has_the_keys_that_migrate_before_its_snapshot_is_taken() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    for number in 0..50 {
+        set(&handle, &format!("key{number}"), "value").await;
+    }
+    let source = handle.admin().backup().await.unwrap();
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    let reading = tokio::task::spawn_blocking(move || {
+        let mut snapshot = SnapshotReader::open(source.snapshot().unwrap()).unwrap();
+        while snapshot.advance().unwrap() {}
+        (snapshot.count(), snapshot.machine().slots().is_none())
+    });
+    assert_eq!(reading.await.unwrap(), (50, true));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_into_several_groups_that_is_given_up_leaves_nothing() {
     let served = Served::start(1, 1).await;
     let (client, handle) = (&served.client, served.handle());
