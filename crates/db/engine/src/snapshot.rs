@@ -17,7 +17,7 @@ use std::io::{self, Read};
 
 use bytes::{Buf, BufMut, BytesMut};
 use kv_core::layout::{put_header, split_value, take_record};
-use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_core::limits::{KEY_BYTES_MAX, PARTS_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{Meta, StateMachine};
 use stdx::{LogIndex, Term};
 
@@ -32,8 +32,10 @@ const TRAILER: u8 = 3;
 
 /// A frame of records ends when it is longer than this.
 const FRAME_BYTES: usize = 64 << 10;
-/// The longest frame that a reader accepts: one record of the largest size.
+/// The longest frame of records that a reader accepts: one record of the largest size.
 const FRAME_BYTES_MAX: usize = FRAME_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX + 1_024;
+/// The longest header frame. Prepared transactions are most of the largest state.
+const HEADER_BYTES_MAX: usize = 2 * PARTS_BYTES_MAX;
 /// The bytes before a frame's body.
 const FRAME_HEADER_BYTES: usize = 8;
 
@@ -207,7 +209,7 @@ impl<R: Read> SnapshotReader<R> {
             body: Vec::new(),
             checksum: 0,
         };
-        let header = read_header(frames.next()?)?;
+        let header = read_header(frames.next(HEADER_BYTES_MAX)?)?;
         Ok(Self {
             frames,
             header,
@@ -262,7 +264,7 @@ impl<R: Read> SnapshotReader<R> {
             return Ok(false);
         }
         let checksum = self.frames.checksum;
-        match self.frames.next()? {
+        match self.frames.next(FRAME_BYTES_MAX)? {
             [RECORDS, records @ ..] => {
                 let mut rest = records;
                 while !rest.is_empty() {
@@ -293,13 +295,13 @@ struct Frames<R> {
 }
 
 impl<R: Read> Frames<R> {
-    fn next(&mut self) -> Result<&[u8], EngineError> {
+    fn next(&mut self, bytes_max: usize) -> Result<&[u8], EngineError> {
         let mut header = [0; FRAME_HEADER_BYTES];
         self.source.read_exact(&mut header).map_err(read_error)?;
         let mut header = &header[..];
         let (length, checksum) = (header.get_u32_le(), header.get_u32_le());
         match usize::try_from(length) {
-            Ok(length) if length <= FRAME_BYTES_MAX => self.body.resize(length, 0),
+            Ok(length) if length <= bytes_max => self.body.resize(length, 0),
             _ => return Err(damaged("a frame is too long")),
         }
         self.source.read_exact(&mut self.body).map_err(read_error)?;

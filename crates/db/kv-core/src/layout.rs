@@ -128,6 +128,22 @@ pub fn take_record<'a>(input: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((key, value))
 }
 
+/// Splits records into pieces of at most `bytes_max`; a larger record is a piece of its own.
+/// Malformed bytes end the last piece.
+pub fn split_records(mut records: &[u8], bytes_max: usize) -> impl Iterator<Item = &[u8]> {
+    core::iter::from_fn(move || {
+        let (mut rest, mut end) = (records, 0);
+        while records.len() > bytes_max && take_record(&mut rest).is_some() {
+            let next = records.len() - rest.len();
+            if end > 0 && next > bytes_max {
+                return records.split_off(..end);
+            }
+            end = next;
+        }
+        Some(core::mem::take(&mut records)).filter(|piece| !piece.is_empty())
+    })
+}
+
 /// Appends a number in LEB128.
 pub fn put_varint(buf: &mut impl BufMut, mut number: u64) {
     while number >= 0x80 {
@@ -176,6 +192,27 @@ fn split_long_varint(input: &[u8]) -> Option<(u64, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn records_are_split_before_one_that_does_not_fit() {
+        let meta = Meta {
+            kind: Kind::String,
+            version: 1,
+            expires_ms: 0,
+        };
+        let mut records = Vec::new();
+        for bytes in [20, 30, 500, 60, 40, 20] {
+            put_record(
+                &mut records,
+                b"",
+                meta,
+                &vec![0; bytes - 8 - header_len(meta)],
+            );
+        }
+        let pieces: Vec<_> = split_records(&records, 100).map(<[u8]>::len).collect();
+        assert_eq!(pieces, [50, 500, 100, 20]);
+        assert_eq!(split_records(&[], 100).count(), 0);
+    }
 
     #[test]
     fn values_round_trip_and_their_headers_say_their_length() {

@@ -15,6 +15,7 @@
 
 use std::collections::BTreeSet;
 
+use kv_core::limits::BATCH_BYTES_MAX;
 use kv_core::shards::{Part, PartStep, Shift, ShiftStep};
 use kv_core::{Batch, Command, Reply, ReplyError, SlotSet};
 use stdx::GroupId;
@@ -267,7 +268,8 @@ impl<H: Hands> Migration<'_, H> {
             self.round += 1;
             let (mut batch, count) = self.hands.bring(*id, self.round, rest)?;
             rest = &rest[count..];
-            let takes = is_last && rest.is_empty();
+            // The version floors would not fit beside a record of the largest size.
+            let takes = is_last && rest.is_empty() && batch.bytes().len() <= BATCH_BYTES_MAX / 2;
             if takes {
                 let versions = self.hands.versions_of(slots);
                 push(&mut batch, *id, ShiftStep::Seal { versions });

@@ -18,6 +18,7 @@ use indicatif::ProgressBar;
 use kv::client::{Client, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
 use kv_core::StateMachine;
 use kv_core::codec::check_records;
+use kv_core::layout::split_records;
 use kv_core::restore::copy_records;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -151,22 +152,21 @@ pub fn chunks(place: &Place, chunks: &mpsc::Sender<Bytes>) -> Result<()> {
     let time = contents.machine().time();
     let age_ms = Date::now().0.saturating_sub(time.date_of(time.now_ms()));
     let mut chunk = Vec::new();
-    loop {
-        let records = contents.next().map_err(unreadable)?;
-        let length = records.map_or(usize::MAX / 2, <[u8]>::len);
-        if !chunk.is_empty() && chunk.len() + length > STEP_BYTES {
-            // If the receiver has stopped, it reports why.
-            if chunks.blocking_send(take(&mut chunk).into()).is_err() {
+    // If the receiver has stopped, it reports why.
+    let send = |chunk: Vec<u8>| chunk.is_empty() || chunks.blocking_send(chunk.into()).is_ok();
+    while let Some(records) = contents.next().map_err(unreadable)? {
+        // A record of the largest size fits into an entry only alone.
+        for piece in split_records(records, STEP_BYTES) {
+            if chunk.len() + piece.len() > STEP_BYTES && !send(take(&mut chunk)) {
                 return Ok(());
             }
+            copy_records(piece, age_ms, &mut chunk);
         }
-        let Some(records) = records else {
-            bar.finish_and_clear();
-            return Ok(());
-        };
-        copy_records(records, age_ms, &mut chunk);
         bar.set_position(contents.file_bytes());
     }
+    send(chunk);
+    bar.finish_and_clear();
+    Ok(())
 }
 
 /// A restore in progress.

@@ -4,6 +4,8 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use engine::{Bookmark, Exported};
+use kv_core::layout::split_records;
+use kv_core::limits::BATCH_BYTES_MAX;
 use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{Batch, Command, Reply, ReplyError, SlotSet};
 use parking_lot::Mutex;
@@ -114,13 +116,7 @@ impl Hands for Migration<'_> {
             let (handle, id, to) = (handle.clone(), handover.id, handover.to);
             sending.spawn(async move {
                 let began = Instant::now();
-                let step = || ShiftStep::Records {
-                    round: 0,
-                    now_ms,
-                    records: &records,
-                    gone: Vec::new(),
-                };
-                let sent = ask_with_retries(&handle, to, || batch_of(id, step())).await;
+                let sent = send_copied(&handle, (id, to), now_ms, &records).await;
                 if sent.is_ok() {
                     handle.copied(data_bytes);
                 }
@@ -202,6 +198,29 @@ impl Hands for Migration<'_> {
     }
 }
 
+/// Sends a chunk of the first round, and returns the replies to the last entry that was sent.
+async fn send_copied(
+    handle: &ReplicaHandle,
+    (id, to): (u64, GroupId),
+    now_ms: u64,
+    records: &[u8],
+) -> Result<Vec<Reply>, ExecuteError> {
+    // A record of the largest size fits into an entry only alone.
+    for records in split_records(records, BATCH_BYTES_MAX / 2) {
+        let step = || ShiftStep::Records {
+            round: 0,
+            now_ms,
+            records,
+            gone: Vec::new(),
+        };
+        let replies = ask_with_retries(handle, to, || batch_of(id, step())).await?;
+        if replies != [Reply::Ok] {
+            return Ok(replies);
+        }
+    }
+    Ok(vec![Reply::Ok])
+}
+
 /// Derives the next configuration from the current one, unless `change` returns `None`.
 pub(super) async fn configure(
     handle: &ReplicaHandle,
@@ -228,6 +247,10 @@ pub(super) async fn ask_with_retries(
             // A write barrier is set.
             Ok(replies)
                 if replies.contains(&Reply::Error(ReplyError::Held)) && backoff.wait().await => {}
+            Err(error @ ExecuteError::TooLarge { .. }) => {
+                tracing::warn!("{group} refused a step of a migration or restore: {error}");
+                return Err(error);
+            }
             Err(_) if backoff.wait().await => {}
             outcome => return outcome,
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kv::node::Handle;
 use kv::shards::Configuration;
+use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{
     Batch, Claimant, Command, Compare, Deadline, Expiry, Fence, Fenced, LockCommand, Put, Reply,
     ReplyError, Transaction, hash_slot,
@@ -364,6 +365,20 @@ async fn a_key_with_the_latest_deadline_migrates() {
     let view = handle.database().view();
     let expires_ms = view.get(b"key").unwrap().unwrap().meta.expires_ms;
     assert!(expires_ms > 1 << 59, "{expires_ms}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_of_the_largest_size_migrates_behind_small_ones() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    // The slots of the tags are 12,182 and 15,495: both move, and in this order.
+    set(&handle, "{foo}", &"s".repeat(10_000)).await;
+    let key = format!("{{a}}{}", "k".repeat(KEY_BYTES_MAX - 3));
+    set(&handle, &key, &"v".repeat(VALUE_BYTES_MAX)).await;
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    let slot = hash_slot(key.as_bytes());
+    assert_eq!(settled(&handle).await.holder(slot), group(2));
+    assert_eq!(get(&handle, &key).await.unwrap().len(), VALUE_BYTES_MAX);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
