@@ -95,6 +95,10 @@ pub struct Recording {
     is_lost: bool,
 }
 
+/// Once the changes of one entry exceed this, further values are left out and watches are reset. A
+/// few bytes of commands, such as `EXPIRE` or `RENAME`, can record a large value many times.
+const ENTRY_BYTES_MAX: usize = 256 << 20;
+
 /// Beyond this many such keys, watches are reset instead.
 const LATE_MAX: usize = 100_000;
 
@@ -135,6 +139,10 @@ impl Recording {
     #[inline]
     pub fn push(&mut self, change: Change<'_>) {
         let (kind, version, key, value) = match change {
+            Change::Put { key, version, .. } if self.changes.len() > ENTRY_BYTES_MAX => {
+                self.is_lost = true;
+                (PUT, version, key, &[][..])
+            }
             Change::Put {
                 key,
                 value,
@@ -151,8 +159,12 @@ impl Recording {
 
     /// Adds the change of a string that `patch` has turned into `value`.
     fn push_patched(&mut self, key: &[u8], version: u64, patch: Patch<'_>, value: &[u8]) {
-        if value.len() < PATCHED_BYTES_MIN {
-            return self.append(PUT, version, key, value);
+        if value.len() < PATCHED_BYTES_MIN || self.changes.len() > ENTRY_BYTES_MAX {
+            return self.push(Change::Put {
+                key,
+                value,
+                version,
+            });
         }
         let length_at = self.changes.len() + VALUE_LENGTH_AT;
         self.append(PUT, version, key, &[]);
@@ -643,5 +655,27 @@ impl<T: Table> Table for Recorded<'_, T> {
 
     fn serves(&mut self, slots: &SlotSet, cause: Option<Change<'_>>) {
         self.emit(Effect::SlotsServed { slots, cause });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_that_repeats_a_large_value_reports_its_keys_and_a_reset() {
+        let (mut recording, value) = (Recording::default(), &vec![0; 8 << 20][..]);
+        let put = |version| Change::Put {
+            key: b"k",
+            value,
+            version,
+        };
+        (1..=1_000).for_each(|version| recording.push(put(version)));
+        let effects = recording.finish(LogIndex::new(1), (false, false));
+        assert!(effects.is_reset);
+        assert!(effects.changes.len() < ENTRY_BYTES_MAX + 2 * value.len());
+        assert_eq!(Change::all(&effects.changes).count(), 1_000);
+        recording.push(put(1_001));
+        assert!(!recording.finish(LogIndex::new(2), (false, false)).is_reset);
     }
 }
