@@ -367,6 +367,12 @@ pub trait Job: Debug + Send + Sync {
         None
     }
 
+    /// How a planned job writes its rows, if they are a table in CSV or JSON Lines. The coordinator
+    /// records this in the manifest, for the jobs that read the output.
+    fn output_layout(&self) -> Option<table::Layout> {
+        None
+    }
+
     /// Called once, before [`Job::prepare`]. Returns the splits that the map tasks read, and
     /// arguments to add to the job's own. Table jobs detect layouts and their schema here.
     ///

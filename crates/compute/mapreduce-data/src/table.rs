@@ -15,6 +15,7 @@ mod delimiters;
 mod digits;
 mod formatted;
 mod json;
+mod layout;
 mod mapper;
 pub(crate) mod number;
 mod sample;
@@ -35,6 +36,7 @@ pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
 #[cfg(feature = "parquet")]
 pub(crate) use json::cell as json_cell;
+pub use layout::Layout;
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
 pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,

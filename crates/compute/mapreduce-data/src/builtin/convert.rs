@@ -12,7 +12,7 @@ use crate::progress::Cancel;
 use crate::spec::Args;
 use crate::split::Split;
 use crate::streaming::{TaskRanges, Verbatim, map_tasks};
-use crate::table::Decoder;
+use crate::table::{Decoder, Layout};
 
 #[cfg(feature = "parquet")]
 mod parquet;
@@ -84,6 +84,11 @@ impl Job for Convert {
 
     fn partitioner(&self) -> Box<dyn Partitioner> {
         Box::new(TaskRanges(self.maps))
+    }
+
+    fn output_layout(&self) -> Option<Layout> {
+        let plan = self.plan.as_ref().filter(|_| self.types.is_none())?;
+        Some(plan.layout())
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {

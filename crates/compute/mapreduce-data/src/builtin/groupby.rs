@@ -11,7 +11,7 @@ use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{InputPlan, Job, Mapper, Output, Reducer, TaskContext, Values};
 use crate::spec::Args;
 use crate::split::Split;
-use crate::table::{Decoder, Dialect, Schema, TableMapper};
+use crate::table::{Decoder, Dialect, Layout, Schema, TableMapper};
 
 mod ids;
 mod mapper;
@@ -164,6 +164,10 @@ impl Job for GroupBy {
         let is_used = |at| keys.contains(&at) || columns.contains(&Some(at));
         let names = schema.names().enumerate().filter(|(at, _)| is_used(*at));
         Some(names.map(|(_, name)| name.to_owned()).collect())
+    }
+
+    fn output_layout(&self) -> Option<Layout> {
+        Some(Layout::new(self.plan.as_ref()?.dialect, true))
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {

@@ -16,7 +16,7 @@ use crate::progress::Cancel;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{
-    Cell, Decoder, Header, Kind, Row, RowMapper, RowOf, RowView, Rows, TableMapper,
+    Cell, Decoder, Header, Kind, Layout, Row, RowMapper, RowOf, RowView, Rows, TableMapper,
 };
 
 mod columns;
@@ -97,6 +97,11 @@ impl Job for Join {
             left: Vec::new(),
             ends: Vec::new(),
         }))
+    }
+
+    fn output_layout(&self) -> Option<Layout> {
+        let plan = self.plan.as_ref()?;
+        Some(Layout::new(plan.dialect, plan.header().is_some()))
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {

@@ -11,7 +11,7 @@ use crate::function::{Emit, InputPlan, Output, TaskContext};
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::Split;
 use crate::table::number::Number;
-use crate::table::{Cell, Column, Dialect, Kind, Scan, ScanOptions, Schema};
+use crate::table::{Cell, Column, Dialect, Kind, Layout, Scan, ScanOptions, Schema};
 
 /// The arguments `delimiter`, `null` and `output`.
 #[derive(Clone, Debug)]
@@ -84,6 +84,11 @@ impl TableArgs {
 impl TablePlan {
     pub(super) fn read(arguments: &Arguments<'_>) -> Result<Option<Arc<Self>>, SpecError> {
         Ok(read_plan(arguments.args)?.map(Arc::new))
+    }
+
+    /// The layout of output that has the table's own columns.
+    pub(super) fn layout(&self) -> Layout {
+        Layout::new(self.dialect, self.schema.is_named())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::function::{
 };
 use crate::spec::Args;
 use crate::split::Split;
-use crate::table::{Decoder, Schema};
+use crate::table::{Decoder, Layout, Schema};
 
 /// The largest `n`. Each mapper holds that many rows in memory.
 const ROWS_MAX: usize = 100_000;
@@ -84,6 +84,10 @@ impl Job for Top {
 
     fn partitioner(&self) -> Box<dyn Partitioner> {
         Box::new(First)
+    }
+
+    fn output_layout(&self) -> Option<Layout> {
+        Some(self.plan.as_ref()?.layout())
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {

@@ -7,6 +7,7 @@ use crate::fields;
 use crate::input;
 use crate::progress::Cancel;
 use crate::split::{CsvOptions, Format, Split};
+use crate::table::layout::{Layout, Manifests};
 use crate::table::sample::{self, Evidence, Record};
 use crate::table::{Cell, Column, Dialect, Header, Kind, Schema, formatted, json, positional_name};
 
@@ -29,6 +30,14 @@ pub struct ScanOptions {
     pub is_format_chosen: bool,
 }
 
+impl ScanOptions {
+    /// Whether the user has left a file's format open, or has chosen the delimiter that it has.
+    fn allows(&self, layout: Layout) -> bool {
+        let is_same = |delimiter| layout.dialect == Dialect::Csv(delimiter);
+        !self.is_format_chosen && self.delimiter.is_none_or(is_same)
+    }
+}
+
 /// The sampled files of one table.
 #[derive(Debug)]
 pub struct Scan<'a> {
@@ -47,6 +56,8 @@ struct File<'a> {
     first: Option<FirstRow>,
     /// Those of `columns` that hold formatted numbers or dates, and advice.
     formatted: Vec<(usize, String)>,
+    /// Whether `format` comes from a job's manifest, so that no detection may change it.
+    is_recorded: bool,
 }
 
 #[derive(Debug)]
@@ -69,9 +80,13 @@ impl<'a> Scan<'a> {
         let mut files: Vec<File<'a>> = Vec::new();
         // The delimiter and width of the first file with a header.
         let mut lead = None;
+        let mut manifests = Manifests::default();
         for splits in sample::files(splits) {
             cancel.check()?;
-            let file = File::read(splits, &options, lead)?;
+            let file = match manifests.layout(&splits[0])? {
+                Some(layout) if options.allows(layout) => File::recorded(splits, &options, layout)?,
+                _ => File::read(splits, &options, lead)?,
+            };
             if let (None, Format::Csv(csv)) = (lead, &file.format) {
                 lead = csv.header.then_some((csv.delimiter, file.columns.len()));
             }
@@ -202,7 +217,7 @@ impl<'a> Scan<'a> {
         let unnamed = self
             .files
             .iter()
-            .filter(|file| !file.is_named() && file.columns.len() > 1);
+            .filter(|file| !file.is_named() && !file.is_recorded && file.columns.len() > 1);
         let mut found = unnamed.filter_map(|file| match file.format {
             Format::Csv(csv) => Some((&file.splits[0].location, char::from(csv.delimiter))),
             _ => None,
@@ -298,19 +313,54 @@ impl Columns {
 }
 
 impl<'a> File<'a> {
+    fn new(splits: &'a [Split]) -> Self {
+        Self {
+            splits,
+            format: splits[0].format.clone(),
+            columns: Vec::new(),
+            first: None,
+            formatted: Vec::new(),
+            is_recorded: false,
+        }
+    }
+
+    /// Samples a file of a table job's output.
+    fn recorded(
+        splits: &'a [Split],
+        options: &ScanOptions,
+        layout: Layout,
+    ) -> Result<Self, InputError> {
+        let (split, mut file) = (&splits[0], Self::new(splits));
+        file.is_recorded = true;
+        let Dialect::Csv(delimiter) = layout.dialect else {
+            file.read_json(&sample::records(
+                split,
+                &Format::JsonLines,
+                sample::ROWS_MAX,
+            )?);
+            return Ok(file);
+        };
+        let has_header = match options.header {
+            Header::Auto => layout.has_header,
+            Header::None => false,
+            Header::Skip | Header::Repeat => true,
+        };
+        file.format = Format::Csv(CsvOptions {
+            delimiter,
+            header: has_header && !sample::is_later_part(&split.location),
+            multiline: true,
+        });
+        let records = sample::records(split, &file.format, sample::ROWS_MAX)?;
+        file.read_csv(delimiter, &records, options);
+        Ok(file)
+    }
+
     fn read(
         splits: &'a [Split],
         options: &ScanOptions,
         lead: Option<(u8, usize)>,
     ) -> Result<Self, InputError> {
-        let split = &splits[0];
-        let mut file = Self {
-            splits,
-            format: split.format.clone(),
-            columns: Vec::new(),
-            first: None,
-            formatted: Vec::new(),
-        };
+        let (split, mut file) = (&splits[0], Self::new(splits));
         if split.format == Format::Parquet {
             file.columns = input::parquet_columns(split)?;
             return Ok(file);
@@ -415,12 +465,15 @@ impl<'a> File<'a> {
     fn is_undecided(&self) -> bool {
         let is_open = |first: &FirstRow| first.evidence == Evidence::None;
         !self.is_named()
+            && !self.is_recorded
             && self.first.as_ref().is_some_and(is_open)
             && !sample::is_later_part(&self.splits[0].location)
     }
 
     fn set_header(&mut self) {
-        if let Format::Csv(csv) = &mut self.format {
+        if let Format::Csv(csv) = &mut self.format
+            && !self.is_recorded
+        {
             csv.header = true;
         }
     }

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use mapreduce_core::{AttemptId, MapDone, Receipt, ReduceDone, Tally, TaskId, TaskReceipt};
 use mapreduce_data::storage::{Created, Move, Storage, StorageError};
+use mapreduce_data::table::Layout;
 use mapreduce_data::{Format, FunctionSpec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,9 @@ pub(crate) const RUN: &str = "run";
 pub(crate) struct Manifest {
     pub(crate) format: u32,
     pub(crate) job: String,
+    /// Set by table jobs. [`mapreduce_data::table::Scan`] reads it and `files`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) table: Option<Layout>,
     pub(crate) files: Vec<OutputFile>,
 }
 
@@ -315,13 +319,14 @@ pub(crate) fn publish(
     job: &str,
     splits: Vec<MapInput>,
     columns: Option<Vec<String>>,
+    table: Option<Layout>,
     mut receipt: Receipt,
 ) -> Result<(), Error> {
     let inputs = inputs_of(job, splits, columns, &mut receipt);
     let receipt = &receipt;
     let since = Instant::now();
     loop {
-        match publish_once(storage, job, &inputs, receipt) {
+        match publish_once(storage, job, &inputs, table, receipt) {
             Err(error) if is_passing(&error) && since.elapsed() < limits::PUBLISH_TIMEOUT => {
                 tracing::warn!("publishing failed; retrying: {}", error.line());
                 sleep(limits::PUBLISH_PAUSE);
@@ -341,23 +346,28 @@ fn publish_once(
     storage: &dyn Storage,
     job: &str,
     inputs: &Inputs,
+    table: Option<Layout>,
     receipt: &Receipt,
 ) -> Result<(), Error> {
     let location = storage.location();
-    let manifest = manifest_of(job, receipt);
+    let manifest = Manifest {
+        table,
+        ..manifest_of(job, receipt)
+    };
     // Without the claim there is nothing to commit: an earlier call did it, or another job took
     // over the output.
     if claimant(storage)?.as_deref() == Some(job) {
         let json = serde_json::to_vec_pretty(&manifest).context("cannot write the manifest")?;
         commit(storage, job, &json)?;
     }
-    // Another coordinator may have written the manifest; if so, it must match ours.
+    // Another coordinator may have written the manifest; if so, it must name our files. One of an
+    // earlier version records no `table`.
     let found: Option<Manifest> = read_json(storage, MANIFEST)?;
     let found = found.ok_or_else(|| {
         Error::new(format!("{location} was emptied, or taken by another job"))
             .hint("give every job an --output of its own")
     })?;
-    if found != manifest {
+    if found.job != manifest.job || found.files != manifest.files {
         return Err(Error::new(format!(
             "{location}/{MANIFEST} is the manifest of another result (job {})",
             found.job
@@ -478,6 +488,7 @@ fn manifest_of(job: &str, receipt: &Receipt) -> Manifest {
     Manifest {
         format: limits::FORMAT,
         job: job.to_owned(),
+        table: None,
         files: receipt.reduces.iter().enumerate().map(file).collect(),
     }
 }

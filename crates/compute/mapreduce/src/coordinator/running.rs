@@ -121,13 +121,15 @@ impl Running {
             .request
             .function
             .resolve(&mapreduce_data::Registry::new());
-        let columns = functions.ok().and_then(|job| job.columns_read());
+        let functions = functions.ok();
+        let columns = functions.as_ref().and_then(|job| job.columns_read());
+        let table = functions.and_then(|job| job.output_layout());
         let storage = Arc::clone(&self.storage);
         tokio::task::spawn_blocking(move || {
             if let Err(error) = mapreduce_core::check_receipt(&receipt) {
                 tracing::error!(error, "the receipt is inconsistent");
             }
-            let result = publish::publish(&*storage, &job, splits, columns, receipt);
+            let result = publish::publish(&*storage, &job, splits, columns, table, receipt);
             let _gone = inputs.blocking_send(Input::Published { job, result });
         });
     }

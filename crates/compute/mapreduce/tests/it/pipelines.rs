@@ -117,3 +117,29 @@ fn what_cannot_work_is_refused_before_the_job_starts() {
         assert!(!lab.output().exists(), "{job}");
     }
 }
+
+#[test]
+fn a_step_knows_the_header_and_delimiter_of_the_one_before() {
+    let lab = Lab::new(0);
+    let chain = |job: &str, then: &str, table: &str| {
+        fs::write(lab.path("a.csv"), table).unwrap();
+        let words = job
+            .split(' ')
+            .chain(["--input", "a.csv", "--then", then, "--overwrite"]);
+        succeeded(&run(&lab, &words.collect::<Vec<_>>()));
+        lab.lines()
+    };
+    let json = "convert --arg output=jsonl";
+    let found = chain("groupby --arg by=k --arg agg=max(v)", json, "k,v\na,x\n");
+    assert_eq!(found, [r#"{"k":"a","max(v)":"x"}"#]);
+    let found = chain("groupby --arg by=k", json, "k\nk\n");
+    assert_eq!(found, [r#"{"k":"k","count":1}"#]);
+    let found = chain("groupby --arg by=k", json, "k,v\n\"a\tb\",1\n\"c\td\",2\n");
+    assert_eq!(
+        found,
+        [r#"{"k":"a\tb","count":1}"#, r#"{"k":"c\td","count":1}"#]
+    );
+    fs::write(lab.path("b.csv"), "id,m\n2,b\n").unwrap();
+    let found = chain("join --input b.csv", "groupby", "id,n\n1,a\n");
+    assert_eq!(found, ["0", "count"]);
+}

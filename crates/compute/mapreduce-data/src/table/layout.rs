@@ -1,0 +1,84 @@
+//! The layout of a table job's output, as its manifest records it.
+//!
+//! Detection cannot replace the record: a header above text, or above no rows, looks like data.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::InputError;
+use crate::input;
+use crate::split::{Format, Split};
+use crate::table::Dialect;
+
+/// A larger manifest is ignored. It takes about 200 bytes per output file.
+const MANIFEST_BYTES_MAX: u64 = 64 << 20;
+
+/// How a job writes its rows.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Layout {
+    /// The format of every output file.
+    pub dialect: Dialect,
+    /// Whether the first output file starts with a header.
+    pub has_header: bool,
+}
+
+impl Layout {
+    pub(crate) fn new(dialect: Dialect, is_named: bool) -> Self {
+        Self {
+            dialect,
+            has_header: is_named && dialect != Dialect::Json,
+        }
+    }
+}
+
+/// The manifests that have been read, by directory.
+#[derive(Default)]
+pub(super) struct Manifests<'a>(BTreeMap<&'a str, Option<Manifest>>);
+
+impl<'a> Manifests<'a> {
+    /// The layout of a split's file, if a table job wrote it and its size has not changed since.
+    pub(super) fn layout(&mut self, split: &'a Split) -> Result<Option<Layout>, InputError> {
+        let location = split.location.as_str();
+        let (directory, name) = location.rsplit_once('/').unwrap_or((".", location));
+        if split.format != Format::Text || !name.starts_with("mr-out-") {
+            return Ok(None);
+        }
+        if !self.0.contains_key(directory) {
+            self.0.insert(directory, Manifest::read(directory)?);
+        }
+        let is_own = |file: &File| file.name == name && file.bytes == split.file_len;
+        let manifest = self.0[directory].as_ref();
+        let manifest = manifest.filter(|manifest| manifest.files.iter().any(is_own));
+        Ok(manifest.map(|manifest| manifest.table))
+    }
+}
+
+/// The fields of the coordinator's manifest that describe a table.
+#[derive(Deserialize)]
+struct Manifest {
+    table: Layout,
+    files: Vec<File>,
+}
+
+#[derive(Deserialize)]
+struct File {
+    name: String,
+    bytes: u64,
+}
+
+impl Manifest {
+    /// `None` if the directory has no manifest of a table.
+    fn read(directory: &str) -> Result<Option<Self>, InputError> {
+        let location = format!("{directory}/_kontiki/manifest.json");
+        let Some(len @ 1..=MANIFEST_BYTES_MAX) = input::len_now(&location)? else {
+            return Ok(None);
+        };
+        let mut json = Vec::new();
+        let read = input::open_range(&location, 0..len)?.read_to_end(&mut json);
+        read.map_err(|error| InputError::io(&location, error))?;
+        Ok(serde_json::from_slice(&json).ok())
+    }
+}
