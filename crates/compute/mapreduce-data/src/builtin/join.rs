@@ -16,7 +16,7 @@ use crate::progress::Cancel;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{
-    Cell, Decoder, Header, Kind, Layout, Row, RowMapper, RowOf, RowView, Rows, TableMapper,
+    Cell, Decoder, Dialect, Header, Kind, Layout, Row, RowMapper, RowOf, RowView, Rows, TableMapper,
 };
 
 mod columns;
@@ -94,6 +94,7 @@ impl Job for Join {
             key_prefix_len: plan.key_prefix().len(),
             plan,
             unmatched: [0; 2],
+            keys_not_utf8: 0,
             left: Vec::new(),
             ends: Vec::new(),
         }))
@@ -280,6 +281,11 @@ impl JoinMapper {
         Ok(())
     }
 
+    fn check_utf8(&self, row: &impl RowView) -> Result<(), String> {
+        let mut columns = self.keys.iter().map(|(key, _)| key).chain(&self.others);
+        columns.try_for_each(|column| row.get(column.index).check_utf8())
+    }
+
     /// Emits the current row, whose key is null, as a finished line.
     fn emit_unmatched(&self, position: u64, out: &mut dyn Emit) -> Result<(), UserError> {
         let (own, other) = (&self.value[1..], self.plan.nulls(1 - self.side));
@@ -304,6 +310,9 @@ impl RowMapper for JoinMapper {
         out: &mut dyn Emit,
     ) -> Result<(), UserError> {
         let (dialect, mut has_null) = (self.plan.dialect, false);
+        if dialect == Dialect::Json {
+            self.check_utf8(row).map_err(UserError::Input)?;
+        }
         self.key.clear();
         for (column, kind) in &self.keys {
             if let Some(row) = row.decoded().filter(|row| row.cells.len() <= column.index) {
@@ -374,6 +383,8 @@ struct JoinReducer {
     /// For each side, the fragment that stands for a missing row.
     nulls: [Vec<u8>; 2],
     unmatched: [usize; 2],
+    /// Keys without a match that are not UTF-8. The other input may have them in UTF-8.
+    keys_not_utf8: i64,
     /// The current key as a fragment.
     key: Vec<u8>,
     key_prefix_len: usize,
@@ -426,6 +437,9 @@ impl Reducer for JoinReducer {
                 }
             }
         }
+        if has_right == ends.is_empty() && !key.is_ascii() {
+            self.keys_not_utf8 += i64::from(str::from_utf8(key).is_err());
+        }
         if !has_right {
             self.unmatched[0] += ends.len();
             for left in fragments(left, ends).filter(|_| sides[0].is_kept) {
@@ -443,6 +457,10 @@ impl Reducer for JoinReducer {
         {
             let name = format!("rows of the {side} input whose key has no match");
             out.count("join", &name, i64::try_from(count).unwrap_or(i64::MAX));
+        }
+        if self.keys_not_utf8 > 0 {
+            let name = "keys without a match that are not UTF-8 (see --encoding)";
+            out.count("join", name, self.keys_not_utf8);
         }
         Ok(self.header.write(out)?)
     }

@@ -131,7 +131,7 @@ impl Mapper for TopMapper {
             return Ok(());
         }
         let line = self.plan.dialect.row(self.plan.schema.names(), &row);
-        self.best.push((rank, line.map_err(UserError::Failed)?));
+        self.best.push((rank, line.map_err(UserError::Input)?));
         if self.best.len() > self.count {
             self.best.pop();
         }

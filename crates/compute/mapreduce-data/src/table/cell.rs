@@ -150,6 +150,11 @@ impl<'a> Cell<'a> {
         rank
     }
 
+    /// Refuses text that JSON and Parquet cannot hold.
+    pub(crate) fn check_utf8(&self) -> Result<(), String> {
+        check_utf8(&self.text)
+    }
+
     fn write_field(&self, delimiter: u8, out: &mut Vec<u8>) {
         match self.source {
             Some((own, field)) if own == delimiter => out.extend_from_slice(field),
@@ -172,6 +177,24 @@ impl<'a> Cell<'a> {
             },
         }
     }
+}
+
+/// An encoding is detected from the start of a file, so later text may be in another one. Replacing
+/// its bytes with U+FFFD would make distinct values equal.
+#[inline]
+pub(super) fn check_utf8(text: &[u8]) -> Result<(), String> {
+    if text.is_ascii() || str::from_utf8(text).is_ok() {
+        return Ok(());
+    }
+    Err(not_utf8(text))
+}
+
+#[cold]
+fn not_utf8(text: &[u8]) -> String {
+    let shown = text.escape_ascii().to_string();
+    format!(
+        "`{shown:.80}` is not UTF-8: name the encoding of the input, as in --encoding windows-1252"
+    )
 }
 
 fn write_string(text: &str, out: &mut Vec<u8>) {
@@ -286,12 +309,15 @@ impl Dialect {
     ///
     /// # Errors
     ///
-    /// As for [`Self::push_extra`].
+    /// As for [`Self::push_extra`], and in JSON for text that is not UTF-8.
     pub fn row<'n>(
         self,
         names: impl Iterator<Item = &'n str>,
         row: &Row<'_>,
     ) -> Result<Vec<u8>, String> {
+        if self == Self::Json {
+            row.cells.iter().try_for_each(Cell::check_utf8)?;
+        }
         let (mut fragment, mut line) = (Vec::new(), Vec::new());
         for (name, cell) in names.zip(&row.cells) {
             self.push(name, cell, &mut fragment);

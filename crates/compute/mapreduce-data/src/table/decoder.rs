@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::error::InputError;
 use crate::input;
 use crate::split::{Format, Split};
+use crate::table::cell::check_utf8;
 use crate::table::{Cell, Kind, Row, Schema, json, sample};
 
 /// Turns the records of one split into rows.
@@ -160,7 +161,10 @@ impl Decoder {
                 }
             }
             Layout::Json { index, is_parquet } => {
-                let members = json::members(record).ok_or("the line is not a JSON object")?;
+                let Some(members) = json::members(record) else {
+                    check_utf8(record)?;
+                    return Err("the line is not a JSON object".to_owned());
+                };
                 for (name, cell) in members {
                     match index.get(&*name) {
                         Some(at) if *is_parquet => row.cells[*at] = cell.typed(columns[*at].kind),

@@ -4,6 +4,7 @@
 //! same result without building the [`Cell`].
 
 use crate::fields;
+use crate::table::cell::check_utf8;
 use crate::table::digits::{write_float, write_integer};
 use crate::table::number::{FIXED_ONE, Number, fixed_of_float, fixed_of_text};
 use crate::table::{Cell, Dialect, Kind};
@@ -65,6 +66,16 @@ impl<'a> Value<'a> {
             Self::Null | Self::Missing(..) => true,
             Self::Stored(cell) | Self::Cell(cell) => cell.kind() == Kind::Null,
             Self::Field(..) | Self::Text(_) | Self::Integer(_) | Self::Float(_) => false,
+        }
+    }
+
+    /// As [`Cell::check_utf8`].
+    #[inline]
+    pub(crate) fn check_utf8(self) -> Result<(), String> {
+        match self {
+            Self::Field(field, _) => check_utf8(field),
+            Self::Cell(cell) => cell.check_utf8(),
+            _ => Ok(()),
         }
     }
 

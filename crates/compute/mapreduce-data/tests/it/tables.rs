@@ -620,3 +620,38 @@ fn a_map_only_job_keeps_lines_and_their_order() {
     assert!(parts.iter().all(|part| !part.is_empty()));
     assert_eq!(parts.concat(), text.as_bytes());
 }
+
+/// The sum of a counter over all tasks of a job.
+fn counter(world: &World, job: &FunctionSpec, inputs: &[String], name: &str) -> i64 {
+    let made = world.try_run(job, inputs).unwrap();
+    let maps = made.maps.iter().map(|map| &map.counters);
+    let all = maps.chain(made.reduces.iter().map(|reduce| &reduce.counters));
+    all.filter_map(|counters| counters.value(name)).sum()
+}
+
+#[test]
+fn text_in_another_encoding_after_the_sample_is_not_replaced() {
+    let mut world = World::new();
+    let ascii = format!("k,v\n{}", "abcdefgh,1\n".repeat(7_000));
+    let late = world.write("a.csv", [ascii.as_bytes(), b"M\xfcller,2\n"].concat());
+    let inputs = [late, world.write("b.csv", "k,w\nM\u{fc}ller,5\n")];
+    let json = ("output", "jsonl");
+    let cause = format!("at byte {}: `M\\xfcller` is not UTF-8", ascii.len());
+    let groupby = builtin("groupby", &[("by", "k"), json]);
+    for job in [
+        &groupby,
+        &builtin("groupby", &[("agg", "min(k)"), json]),
+        &builtin("top", &[("by", "v"), json]),
+        &builtin("convert", &[json]),
+        #[cfg(feature = "parquet")]
+        &builtin("convert", &[("output", "parquet")]),
+    ] {
+        refused(&world, job, &inputs[..1], &cause);
+    }
+    refused(&world, &builtin("join", &[json]), &inputs, &cause);
+    let name = "join:keys without a match that are not UTF-8 (see --encoding)";
+    assert_eq!(counter(&world, &builtin("join", &[]), &inputs, name), 1);
+    world.input.encoding = "windows-1252".parse().unwrap();
+    let found = world.lines(&groupby, &inputs[..1]);
+    assert_eq!(found[0], "{\"k\":\"M\u{fc}ller\",\"count\":1}");
+}

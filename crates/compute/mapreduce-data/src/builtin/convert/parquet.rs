@@ -274,13 +274,14 @@ pub(super) fn encode(row: &Row<'_>) -> Result<Vec<u8>, String> {
     }
     let mut bytes = Vec::new();
     for cell in &row.cells {
-        let text = String::from_utf8_lossy(cell.text());
+        cell.check_utf8()?;
+        let text = cell.text();
         let length = match cell.kind() {
             Kind::Null => NULL,
             _ => u32::try_from(text.len()).map_err(|_| "a value is too long")?,
         };
         bytes.extend(length.to_le_bytes());
-        bytes.extend(text.bytes());
+        bytes.extend_from_slice(text);
     }
     Ok(bytes)
 }

@@ -110,8 +110,12 @@ impl GroupMapper {
         }
     }
 
-    /// Finds the group of each row, and starts the new ones.
-    fn find_groups(&mut self, batch: &impl Rows, rows: Range<usize>) {
+    /// Finds the group of each row, and starts the new ones. An error comes with its row.
+    fn find_groups(
+        &mut self,
+        batch: &impl Rows,
+        rows: Range<usize>,
+    ) -> Result<(), (usize, UserError)> {
         self.groups.clear();
         self.groups.resize(rows.len(), 0);
         let mut count = rows.len().min(1);
@@ -126,7 +130,7 @@ impl GroupMapper {
             }
         }
         if count == self.ends.len() {
-            return;
+            return Ok(());
         }
         for (row, group) in rows.zip(&self.groups) {
             if *group as usize != self.ends.len() {
@@ -137,12 +141,14 @@ impl GroupMapper {
                     .write_separator(&key.separator, &mut self.fragments);
                 let kind = key.column.kind;
                 let value = batch.get(row, key.index);
+                check_encoding(self.dialect, row, value)?;
                 value.write_key(kind, kind, self.dialect, &mut self.fragments);
             }
             self.ends.push(self.fragments.len());
         }
         let count = self.ends.len() * self.aggregates.len();
         (self.states).resize_with(count, State::default);
+        Ok(())
     }
 
     /// Adds the rows to every aggregate. An error comes with its row.
@@ -173,6 +179,11 @@ impl GroupMapper {
                 Function::Sum | Function::Mean => true,
                 Function::Min | Function::Max => column.kind == Kind::Number,
             };
+            if !has_terms && aggregate.function != Function::Count {
+                for row in rows.clone() {
+                    check_encoding(self.dialect, row, batch.get(row, *index))?;
+                }
+            }
             if !has_terms {
                 for (row, group) in rows.clone().zip(&self.groups) {
                     add(row, &mut states[*group as usize * count])?;
@@ -342,8 +353,8 @@ impl RowMapper for GroupMapper {
         if self.states.len() > COPIED_STATES_MAX {
             self.reserve(bytes_max);
         }
-        self.find_groups(batch, rows.clone());
-        if let Err((row, error)) = self.aggregate(batch, rows.clone()) {
+        let grouped = self.find_groups(batch, rows.clone());
+        if let Err((row, error)) = grouped.and_then(|()| self.aggregate(batch, rows.clone())) {
             rows.start = row + 1;
             return Err(error);
         }
@@ -371,4 +382,19 @@ impl RowMapper for GroupMapper {
         }
         self.flush(out)
     }
+}
+
+/// Refuses a row's value if the output cannot hold it.
+#[inline]
+fn check_encoding(
+    dialect: Dialect,
+    row: usize,
+    value: Value<'_>,
+) -> Result<(), (usize, UserError)> {
+    if dialect != Dialect::Json {
+        return Ok(());
+    }
+    value
+        .check_utf8()
+        .map_err(|reason| (row, UserError::Input(reason)))
 }
