@@ -23,6 +23,7 @@ mod scan;
 mod value;
 
 use core::str::FromStr;
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +93,9 @@ pub struct Schema {
     positional: usize,
     /// CSV text that means null, besides an empty field.
     null: Option<String>,
+    /// Columns of Parquet times, once with each number of decimals that a file gives their seconds.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    time_digits: BTreeSet<(usize, u32)>,
     /// Columns that a file with a fixed set of columns lacks, and the first such file. Only needed
     /// during planning.
     #[serde(skip)]
@@ -163,6 +167,17 @@ impl Schema {
             let name = &self.columns[index].name;
             Err(format!("the column `{name}` cannot be ordered: {reason}"))
         })
+    }
+
+    /// The decimals that times get as keys, if the files of these columns differ in precision.
+    pub(crate) fn key_time_digits<'a>(
+        columns: impl IntoIterator<Item = (&'a Self, usize)>,
+    ) -> Option<u32> {
+        let found = columns
+            .into_iter()
+            .flat_map(|(schema, at)| schema.time_digits.range((at, 0)..=(at, u32::MAX)));
+        let found: BTreeSet<u32> = found.map(|(_, digits)| *digits).collect();
+        found.last().copied().filter(|_| found.len() > 1)
     }
 
     /// Whether a table without names has columns beyond those in its files.

@@ -126,6 +126,7 @@ impl Job for GroupBy {
         let bound = |at: &usize| Some((*at, plan.schema.columns().get(*at)?.clone()));
         let sources = columns.iter().map(|at| at.as_ref().and_then(bound));
         let mapper = GroupMapper::new(
+            &plan.schema,
             plan.dialect,
             (!keys.is_empty()).then(|| keys.iter().filter_map(bound).collect()),
             self.aggregates.iter().cloned().zip(sources).collect(),

@@ -16,7 +16,8 @@ use crate::progress::Cancel;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{
-    Cell, Decoder, Dialect, Header, Kind, Layout, Row, RowMapper, RowOf, RowView, Rows, TableMapper,
+    Cell, Decoder, Dialect, Header, Kind, Layout, Row, RowMapper, RowOf, RowView, Rows, Schema,
+    TableMapper, Value,
 };
 
 mod columns;
@@ -163,12 +164,37 @@ struct OutputColumn {
     separator: Vec<u8>,
 }
 
+/// How both inputs' values of a key column are compared.
+#[derive(Clone, Copy)]
+enum Comparison {
+    /// As values of this type.
+    As(Kind),
+    /// As times whose seconds have this many decimals.
+    Time(u32),
+}
+
+impl Comparison {
+    fn of(plan: &JoinPlan, key: usize) -> Self {
+        let columns = (plan.sides.iter())
+            .filter_map(|side| Some((side.schema.as_ref()?, *side.keys.get(key)?)));
+        Schema::key_time_digits(columns).map_or(Self::As(plan.keys[key].kind), Self::Time)
+    }
+
+    /// Writes a value of a column of this type as a key.
+    #[inline(always)]
+    fn write(self, value: Value<'_>, column: Kind, dialect: Dialect, out: &mut Vec<u8>) {
+        match self {
+            Self::As(kind) => value.write_key(column, kind, dialect, out),
+            Self::Time(digits) => value.write_time_key(digits, dialect, out),
+        }
+    }
+}
+
 /// Maps the rows of one input.
 struct JoinMapper {
     plan: Arc<JoinPlan>,
     side: usize,
-    /// With the type that both inputs' keys are compared as.
-    keys: Vec<(OutputColumn, Kind)>,
+    keys: Vec<(OutputColumn, Comparison)>,
     others: Vec<OutputColumn>,
     key_prefix_len: usize,
     key: Vec<u8>,
@@ -191,12 +217,14 @@ impl JoinMapper {
             kind: columns.get(index).map_or(Kind::Text, |column| column.kind),
             separator: plan.dialect.separator(name),
         };
-        let keys = own.keys.iter().zip(&plan.keys);
+        let keys = own.keys.iter().zip(&plan.keys).enumerate();
+        let keys =
+            keys.map(|(number, (at, key))| (output(*at, &key.name), Comparison::of(plan, number)));
         let others = (0..).filter(|at| !own.keys.contains(at)).zip(&own.names);
         Self {
             plan: Arc::clone(plan),
             side,
-            keys: (keys.map(|(at, key)| (output(*at, &key.name), key.kind))).collect(),
+            keys: keys.collect(),
             others: others.map(|(at, name)| output(at, name)).collect(),
             key_prefix_len: plan.key_prefix().len(),
             key: Vec::new(),
@@ -212,7 +240,7 @@ impl JoinMapper {
         let dialect = self.plan.dialect;
         cache.resize_with(self.keys.len() + self.others.len(), Rendered::default);
         let (keys, others) = cache.split_at_mut(self.keys.len());
-        let keys = (keys.iter_mut().zip(&self.keys)).map(|(rendered, (column, kind))| {
+        let keys = (keys.iter_mut().zip(&self.keys)).map(|(rendered, (column, comparison))| {
             rendered.update(
                 batch,
                 column.index,
@@ -220,7 +248,7 @@ impl JoinMapper {
                 |value, out| {
                     if !value.is_null() {
                         dialect.write_separator(&column.separator, out);
-                        value.write_key(column.kind, *kind, dialect, out);
+                        comparison.write(value, column.kind, dialect, out);
                     }
                 },
             )
@@ -314,7 +342,7 @@ impl RowMapper for JoinMapper {
             self.check_utf8(row).map_err(UserError::Input)?;
         }
         self.key.clear();
-        for (column, kind) in &self.keys {
+        for (column, comparison) in &self.keys {
             if let Some(row) = row.decoded().filter(|row| row.cells.len() <= column.index) {
                 let (count, number) = (row.cells.len(), column.index + 1);
                 return Err(UserError::Failed(format!(
@@ -325,7 +353,7 @@ impl RowMapper for JoinMapper {
             let value = row.get(column.index);
             has_null |= value.is_null();
             dialect.write_separator(&column.separator, &mut self.key);
-            value.write_key(column.kind, *kind, dialect, &mut self.key);
+            comparison.write(value, column.kind, dialect, &mut self.key);
         }
         self.value.clear();
         self.value.push(TAGS[self.side]);

@@ -53,15 +53,15 @@ pub(super) fn row_groups(location: &str, len: u64) -> Result<Vec<u64>, InputErro
     groups.map_err(|error| InputError::io(location, error))
 }
 
-/// The top-level columns of a file.
-pub(super) fn columns(split: &Split) -> Result<Vec<Column>, InputError> {
+/// The top-level columns of a file, each with the decimals of its seconds if it holds times.
+pub(super) fn columns(split: &Split) -> Result<Vec<(Column, Option<u32>)>, InputError> {
     let chunks = Chunks::open(&split.location, split.file_len)?;
     let columns = guarded(|| {
         let reader = TableFile::open(chunks, |_| false)?;
         let fields = reader.metadata().file_metadata().schema().get_fields();
-        let columns = fields.iter().map(|field| Column {
-            name: field.name().to_owned(),
-            kind: json::kind(field),
+        let columns = fields.iter().map(|field| {
+            let (name, kind) = (field.name().to_owned(), json::kind(field));
+            (Column { name, kind }, json::time_digits(field))
         });
         Ok(columns.collect())
     });

@@ -72,14 +72,15 @@ fn open_rows(split: &Split) -> Result<Box<dyn Read>, InputError> {
     Err(no_parquet(&split.location))
 }
 
-/// The top-level columns of a Parquet file, without its partition columns.
+/// The top-level columns of a Parquet file, without its partition columns. Those that hold times
+/// come with the decimals of their seconds.
 #[cfg(feature = "parquet")]
-pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Column>, InputError> {
+pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<(Column, Option<u32>)>, InputError> {
     super::parquet::columns(split)
 }
 
 #[cfg(not(feature = "parquet"))]
-pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Column>, InputError> {
+pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<(Column, Option<u32>)>, InputError> {
     Err(no_parquet(&split.location))
 }
 

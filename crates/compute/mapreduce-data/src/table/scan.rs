@@ -56,6 +56,8 @@ struct File<'a> {
     first: Option<FirstRow>,
     /// Those of `columns` that hold formatted numbers or dates, and advice.
     formatted: Vec<(usize, String)>,
+    /// For each of `columns` in Parquet, the decimals of its seconds if it holds times.
+    time_digits: Vec<Option<u32>>,
     /// Whether `format` comes from a job's manifest, so that no detection may change it.
     is_recorded: bool,
 }
@@ -234,6 +236,16 @@ impl<'a> Scan<'a> {
             })
     }
 
+    fn time_digits(&self, table: &Columns) -> BTreeSet<(usize, u32)> {
+        let columns = self
+            .files
+            .iter()
+            .flat_map(|file| file.names().zip(&file.time_digits));
+        columns
+            .filter_map(|(name, digits)| Some((table.index[name], (*digits)?)))
+            .collect()
+    }
+
     fn schema(&self) -> Schema {
         let mut columns = Columns::default();
         let named = || {
@@ -284,6 +296,7 @@ impl<'a> Scan<'a> {
             .flat_map(|file| file.formatted_in(&columns));
         Schema {
             formatted: formatted.collect(),
+            time_digits: self.time_digits(&columns),
             columns: columns.all,
             is_named: lead.is_some(),
             positional,
@@ -320,6 +333,7 @@ impl<'a> File<'a> {
             columns: Vec::new(),
             first: None,
             formatted: Vec::new(),
+            time_digits: Vec::new(),
             is_recorded: false,
         }
     }
@@ -362,7 +376,7 @@ impl<'a> File<'a> {
     ) -> Result<Self, InputError> {
         let (split, mut file) = (&splits[0], Self::new(splits));
         if split.format == Format::Parquet {
-            file.columns = input::parquet_columns(split)?;
+            (file.columns, file.time_digits) = input::parquet_columns(split)?.into_iter().unzip();
             return Ok(file);
         }
         let records = sample::records(split, &split.format, sample::ROWS_MAX)?;

@@ -131,6 +131,24 @@ impl<'a> Value<'a> {
             _ => dialect.write(&self.cell(column).key(key), out),
         }
     }
+
+    /// Writes the value as a text key in which the seconds of a time have `digits` decimals.
+    #[inline(never)]
+    pub(crate) fn write_time_key(self, digits: u32, dialect: Dialect, out: &mut Vec<u8>) {
+        let cell = self.cell(Kind::Text);
+        let text = cell.text();
+        let point = text.iter().position(|byte| *byte == b'.');
+        let Some(point) = point.filter(|at| matches!(text[..*at], [.., b':', _, _])) else {
+            return dialect.write(&cell.key(Kind::Text), out);
+        };
+        let own = text[point + 1..]
+            .iter()
+            .take_while(|byte| byte.is_ascii_digit())
+            .count();
+        let (time, zone) = text.split_at(point + 1 + own);
+        let zeros = vec![b'0'; (digits as usize).saturating_sub(own)];
+        dialect.write(&Cell::new(Kind::Text, [time, &zeros, zone].concat()), out);
+    }
 }
 
 /// Whether numbers never need quotes.

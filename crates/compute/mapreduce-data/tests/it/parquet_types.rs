@@ -76,3 +76,23 @@ fn parquet_joins_with_parquet_and_csv() {
         "id,town,name\n1,Oslo,\n2,Rome,\n",
     );
 }
+
+#[test]
+fn equal_times_of_different_precision_are_one_key() {
+    let world = &mut World::new();
+    let inputs = ["times-ms", "times-ns"].map(|name| copy(world, name, &format!("{name}.parquet")));
+    let join = builtin("join", &[("output", "csv")]);
+    check(
+        world,
+        &join,
+        &inputs,
+        "at\n2024-03-05 10:00:00.123000000 +00:00\n",
+    );
+    let groupby = builtin("groupby", &[("by", "at"), ("output", "csv")]);
+    let expected = "at,count\n1970-01-01 00:00:00.000000001 +00:00,1\n\
+                    1970-01-01 00:00:00.001000000 +00:00,1\n\
+                    2024-03-05 10:00:00.123000000 +00:00,2\n";
+    check(world, &groupby, &inputs, expected);
+    let expected = "at,count\n1970-01-01 00:00:00.001 +00:00,1\n2024-03-05 10:00:00.123 +00:00,1\n";
+    check(world, &groupby, &inputs[..1], expected);
+}

@@ -23,3 +23,6 @@ pq.write_table(pa.table(types), "types.parquet", store_schema=False)
 names = pa.table({"id": [1, 2, 3], "name": ["Ann", "Bob", "Cy"]})
 pq.write_table(names, "names.parquet", compression="brotli", store_schema=False)
 pq.ParquetWriter("empty.parquet", names.schema, store_schema=False).close()
+for unit, per_ms in ("ms", 1), ("ns", 10**6):
+    at = pa.array([NS // 10**6 * per_ms, 1], pa.timestamp(unit, "UTC"))
+    pq.write_table(pa.table({"at": at}), f"times-{unit}.parquet", store_schema=False)

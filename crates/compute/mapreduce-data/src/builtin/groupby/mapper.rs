@@ -13,7 +13,7 @@ use crate::builtin::tables;
 use crate::error::UserError;
 use crate::function::Emit;
 use crate::table::{
-    Column, Dialect, Dictionary, Entries, Kind, RowMapper, RowView, Rows, SingleRow, Value,
+    Column, Dialect, Dictionary, Entries, Kind, RowMapper, RowView, Rows, Schema, SingleRow, Value,
 };
 
 /// The most memory for groups, whatever the task has. It keeps ids within 32 bits.
@@ -28,6 +28,8 @@ struct Key {
     index: usize,
     column: Column,
     separator: Vec<u8>,
+    /// See [`Schema::key_time_digits`].
+    time_digits: Option<u32>,
     values: Ids,
     /// Numbers the pairs of an id of all earlier keys and an id of this one.
     pairs: Ids,
@@ -75,6 +77,7 @@ pub(super) struct GroupMapper {
 impl GroupMapper {
     /// Columns come with their index in the schema. An aggregate without one counts rows.
     pub(super) fn new(
+        schema: &Schema,
         dialect: Dialect,
         keys: Option<Vec<(usize, Column)>>,
         aggregates: Vec<(Aggregate, Option<(usize, Column)>)>,
@@ -82,6 +85,7 @@ impl GroupMapper {
         let key = |(index, column): (usize, Column)| Key {
             index,
             separator: dialect.separator(&column.name),
+            time_digits: Schema::key_time_digits([(schema, index)]),
             column,
             values: Ids::default(),
             pairs: Ids::default(),
@@ -142,7 +146,10 @@ impl GroupMapper {
                 let kind = key.column.kind;
                 let value = batch.get(row, key.index);
                 check_encoding(self.dialect, row, value)?;
-                value.write_key(kind, kind, self.dialect, &mut self.fragments);
+                match key.time_digits {
+                    None => value.write_key(kind, kind, self.dialect, &mut self.fragments),
+                    Some(digits) => value.write_time_key(digits, self.dialect, &mut self.fragments),
+                }
             }
             self.ends.push(self.fragments.len());
         }

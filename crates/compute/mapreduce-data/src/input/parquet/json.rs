@@ -70,6 +70,21 @@ pub(super) fn kind(node: &Type) -> Kind {
     }
 }
 
+/// The decimals of the seconds, if a top-level column holds timestamps or times of day.
+pub(super) fn time_digits(node: &Type) -> Option<u32> {
+    if kind(node) != Kind::Text {
+        return None;
+    }
+    let info = node.get_basic_info();
+    match (info.logical_type_ref(), info.converted_type()) {
+        (Some(LogicalType::Timestamp(time)), _) => Some(digits(time.unit)),
+        (Some(LogicalType::Time(time)), _) => Some(digits(time.unit)),
+        (_, ConvertedType::TIME_MILLIS | ConvertedType::TIMESTAMP_MILLIS) => Some(3),
+        (_, ConvertedType::TIME_MICROS | ConvertedType::TIMESTAMP_MICROS) => Some(6),
+        _ => (node.get_physical_type() == Physical::INT96).then_some(3),
+    }
+}
+
 /// A key of an object, its value, and the value's node of the schema.
 type Member<'a> = (&'a str, &'a Field, Option<&'a Type>);
 
