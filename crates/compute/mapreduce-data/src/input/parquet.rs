@@ -22,6 +22,7 @@ mod file;
 mod footer;
 mod fuzz;
 mod hybrid;
+mod int96;
 mod json;
 pub(super) mod lists;
 mod numbers;
@@ -130,7 +131,10 @@ impl Rows {
             let reader = TableFile::open(chunks, chosen)?;
             let schema = reader.metadata().file_metadata().schema_descr();
             let writer = RowWriter::new(schema.root_schema_ptr(), hive::partitions(location));
-            Ok((RowIter::from_file_into(Box::new(reader)), writer))
+            Ok((
+                RowIter::from_file_into(Box::new(reader.with_int96_as_bytes()?)),
+                writer,
+            ))
         })?;
         Ok(Self {
             rows,

@@ -216,7 +216,7 @@ fn dates_may_be_any_that_fit() {
     let input = [write_column::<Int96Type>(&world, schema, &days)];
     let lines = world.lines(&builtin("sort", &[]), &input);
     assert_eq!(lines.len(), 4);
-    assert!(lines.contains(&"{\"t\":\"1970-01-01 00:00:00.000 +00:00\"}".to_owned()));
+    assert!(lines.contains(&"{\"t\":\"1970-01-01 00:00:00.000000000 +00:00\"}".to_owned()));
     assert!(
         lines.iter().any(|line| line.contains("\"+289")),
         "{lines:?}"

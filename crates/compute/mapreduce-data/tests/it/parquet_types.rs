@@ -96,3 +96,19 @@ fn equal_times_of_different_precision_are_one_key() {
     let expected = "at,count\n1970-01-01 00:00:00.001 +00:00,1\n2024-03-05 10:00:00.123 +00:00,1\n";
     check(world, &groupby, &inputs[..1], expected);
 }
+
+#[test]
+fn int96_timestamps_keep_their_nanoseconds() {
+    let world = &mut World::new();
+    let input = [copy(world, "int96", "int96.parquet")];
+    let groupby = builtin("groupby", &[("by", "at"), ("output", "csv")]);
+    let expected = "at,count\n,1\n2024-03-05 10:00:00.123456789 +00:00,1\n\
+                    2024-03-05 10:00:00.123456790 +00:00,1\n";
+    check(world, &groupby, &input, expected);
+    let expected = [
+        r#"{"all":["1969-12-31 23:59:59.999999999 +00:00"],"at":"2024-03-05 10:00:00.123456789 +00:00"}"#,
+        r#"{"all":[],"at":"2024-03-05 10:00:00.123456790 +00:00"}"#,
+        r#"{"all":null,"at":null}"#,
+    ];
+    assert_eq!(world.lines(&builtin("sort", &[]), &input), expected);
+}

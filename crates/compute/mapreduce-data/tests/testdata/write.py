@@ -26,3 +26,6 @@ pq.ParquetWriter("empty.parquet", names.schema, store_schema=False).close()
 for unit, per_ms in ("ms", 1), ("ns", 10**6):
     at = pa.array([NS // 10**6 * per_ms, 1], pa.timestamp(unit, "UTC"))
     pq.write_table(pa.table({"at": at}), f"times-{unit}.parquet", store_schema=False)
+at = pa.array([NS, NS + 1, None], pa.timestamp("ns"))
+old = pa.table({"at": at, "all": pa.array([[-1], [], None], pa.list_(at.type))})
+pq.write_table(old, "int96.parquet", use_deprecated_int96_timestamps=True, store_schema=False)

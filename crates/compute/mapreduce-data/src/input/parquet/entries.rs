@@ -4,7 +4,7 @@
 
 use parquet::basic::{ConvertedType, Type as Physical};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use parquet::data_type::DataType;
+use parquet::data_type::{DataType, Int96};
 use parquet::errors::Result;
 use parquet::record::Field;
 use parquet::schema::types::ColumnDescPtr;
@@ -135,7 +135,10 @@ pub(super) fn read_with_library(
             push_fields(fields.map(Ok), column, out)?;
         }
         (ColumnReader::Int96ColumnReader(reader), out) => {
-            let field = |value| Ok(Field::convert_int96(column, value));
+            let field = |value: Int96| {
+                let bytes = value.data().iter().flat_map(|word| word.to_le_bytes());
+                Ok(Field::Bytes(bytes.collect::<Vec<u8>>().into()))
+            };
             push_fields(read(reader, count, wanted)?.map(field), column, out)?;
         }
         (ColumnReader::ByteArrayColumnReader(reader), out) => {

@@ -12,6 +12,7 @@ use parquet::schema::types::Type;
 
 use crate::input::parquet::chunks::Chunks;
 use crate::input::parquet::footer::without_extras;
+use crate::input::parquet::int96;
 
 pub(super) struct TableFile {
     chunks: Arc<Chunks>,
@@ -40,6 +41,12 @@ impl TableFile {
             metadata: metadata.build(),
             properties: Arc::new(ReaderProperties::builder().build()),
         })
+    }
+
+    /// The same file, in which INT96 columns are byte arrays.
+    pub(super) fn with_int96_as_bytes(self) -> Result<Self, ParquetError> {
+        let metadata = int96::as_bytes(&self.metadata)?.unwrap_or(self.metadata);
+        Ok(Self { metadata, ..self })
     }
 
     pub(super) fn chunks(&self) -> &Chunks {

@@ -10,6 +10,7 @@ use parquet::record::{Field, Row};
 use parquet::schema::types::{Type, TypePtr};
 use serde_json::Value;
 
+use crate::input::parquet::int96;
 use crate::input::parquet::time::{date, time_of_day, timestamp};
 use crate::table::Kind;
 
@@ -81,7 +82,7 @@ pub(super) fn time_digits(node: &Type) -> Option<u32> {
         (Some(LogicalType::Time(time)), _) => Some(digits(time.unit)),
         (_, ConvertedType::TIME_MILLIS | ConvertedType::TIMESTAMP_MILLIS) => Some(3),
         (_, ConvertedType::TIME_MICROS | ConvertedType::TIMESTAMP_MICROS) => Some(6),
-        _ => (node.get_physical_type() == Physical::INT96).then_some(3),
+        _ => (node.get_physical_type() == Physical::INT96).then_some(9),
     }
 }
 
@@ -179,10 +180,8 @@ fn scalar(field: &Field, node: Option<&Type>) -> Value {
     };
     Value::String(match (field, logical) {
         (Field::Date(days), _) => date(i64::from(*days)),
-        // INT96 writers count microseconds in 64 bits, which wrap around: the year 290000 is
-        // stored as a date long before year 1.
-        (Field::TimestampMillis(time), _) if is_int96 && time.checked_mul(1_000).is_none() => {
-            moment(time.wrapping_mul(1_000).div_euclid(1_000), 3)
+        (Field::Bytes(bytes), _) if is_int96 => {
+            return int96::text(bytes.data()).map_or(Value::Null, Value::String);
         }
         (Field::TimestampMillis(time), _) => moment(*time, 3),
         (Field::TimestampMicros(time), _) => moment(*time, 6),
@@ -233,14 +232,10 @@ fn not_finite(value: f64) -> String {
 mod tests {
     use super::*;
 
-    fn typed(field: &Field, node: Option<&Type>) -> Value {
-        let mut text = Vec::new();
-        write_value(field, node, &mut text).unwrap();
-        serde_json::from_slice(&text).unwrap()
-    }
-
     fn value(field: &Field) -> Value {
-        typed(field, None)
+        let mut text = Vec::new();
+        write_value(field, None, &mut text).unwrap();
+        serde_json::from_slice(&text).unwrap()
     }
 
     #[test]
@@ -258,16 +253,8 @@ mod tests {
         }
         let far = value(&Field::TimestampMillis(9_089_380_393_200_000));
         assert_eq!(far, "+290000-12-30 23:00:00.000 +00:00");
-        // As Spark writes it.
         let far = Field::TimestampMillis(-9_357_363_680_509_551);
         assert_eq!(value(&far), "-294554-12-13 14:58:10.449 +00:00");
-        let int96 = Type::primitive_type_builder("t", Physical::INT96)
-            .build()
-            .unwrap();
-        assert_eq!(
-            typed(&far, Some(&int96)),
-            "+290000-12-30 23:00:00.000 +00:00"
-        );
         for extreme in [i64::MIN, i64::MAX] {
             value(&Field::TimestampMillis(extreme));
             value(&Field::TimestampMicros(extreme));
