@@ -452,8 +452,9 @@ fn formatted_dates_and_numbers_are_not_ordered_as_text() {
     let mut world = World::new();
     let top = builtin("top", &[("by", "x")]);
     let max = builtin("groupby", &[("agg", "max(x)")]);
-    let dates = "31.01.2024|1/31/2024 9:30 AM|31-Jan-1999|January 31, 2024";
-    let numbers = "1,250.50|9,5|-3 \u{20ac}|$9|(40.25)|40-|\u{2212}4|#DIV/0!";
+    let dates =
+        "31.01.2024|1/31/2024 9:30 AM|31-Jan-1999|January 31, 2024|1/31/24|31.01.24|1-Jan-24";
+    let numbers = "1,250.50|9,5|-3 \u{20ac}|$9|(40.25)|40-|\u{2212}4|#DIV/0!|+5.5|+20|+3%";
     for value in dates.split('|').chain(numbers.split('|')) {
         let csv = world.write("a.csv", format!("id,x\n1,7\n2,\"{value}\"\n"));
         let json = world.write("a.jsonl", format!("{{\"id\":1,\"x\":\"{value}\"}}\n"));
@@ -463,11 +464,15 @@ fn formatted_dates_and_numbers_are_not_ordered_as_text() {
             refused(&world, &max, &input, &cause);
         }
     }
+    let signed = [world.write("a.csv", "id,x\n1,+4712345\n2,-3\n")];
+    refused(&world, &top, &signed, "without a plus sign");
     // Among words, such a value is one more word.
     let words = "1,$9\n2,a\n3,b";
     for (rows, last) in [
         ("1,2024/01/31", "2024/01/31"),
         ("1,1.2.3\n2,007", "1.2.3"),
+        ("1,1.2.10", "1.2.10"),
+        ("1,+4712345\n2,+4798765", "+4798765"),
         (words, "b"),
     ] {
         let input = [world.write("a.csv", format!("id,x\n{rows}\n"))];
