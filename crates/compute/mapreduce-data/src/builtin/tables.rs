@@ -118,9 +118,9 @@ pub(super) fn check_order(column: &Column, cell: &Cell<'_>) -> Result<(), UserEr
 }
 
 /// Tells the user that a column is not ordered as numbers, which is easy to overlook when its
-/// values have units or decimal commas.
-pub(super) fn note_text_order(column: Option<&Column>, out: &mut dyn Emit) {
-    if let Some(column) = column.filter(|column| column.kind == Kind::Text) {
+/// values have units or decimal commas. `has_text` tells whether text occurred after the sample.
+pub(super) fn note_text_order(column: Option<&Column>, has_text: bool, out: &mut dyn Emit) {
+    if let Some(column) = column.filter(|column| has_text || column.kind == Kind::Text) {
         out.count(
             "table",
             &format!("splits in which `{}` was compared as text", column.name),

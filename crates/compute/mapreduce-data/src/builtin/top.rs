@@ -12,7 +12,7 @@ use crate::function::{
 };
 use crate::spec::Args;
 use crate::split::Split;
-use crate::table::{Decoder, Layout, Schema};
+use crate::table::{Decoder, Kind, Layout, Schema};
 
 /// The largest `n`. Each mapper holds that many rows in memory.
 const ROWS_MAX: usize = 100_000;
@@ -69,6 +69,7 @@ impl Job for Top {
             plan,
             count: self.count,
             is_descending: self.is_descending,
+            has_text: false,
             best: BinaryHeap::new(),
         }))
     }
@@ -111,6 +112,8 @@ struct TopMapper {
     column: usize,
     count: usize,
     is_descending: bool,
+    /// Whether a value has been ranked as text.
+    has_text: bool,
     /// The ranks and lines of the best rows, with the worst of them on top.
     best: BinaryHeap<(Vec<u8>, Vec<u8>)>,
 }
@@ -126,6 +129,7 @@ impl Mapper for TopMapper {
             return Ok(());
         };
         tables::check_order(column, cell)?;
+        self.has_text |= cell.kind() == Kind::Text && column.kind != Kind::Number;
         let rank = cell.rank(column.kind, self.is_descending);
         if self.best.len() == self.count && self.best.peek().is_some_and(|worst| worst.0 < rank) {
             return Ok(());
@@ -139,7 +143,8 @@ impl Mapper for TopMapper {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        tables::note_text_order(self.plan.schema.columns().get(self.column), out);
+        let column = self.plan.schema.columns().get(self.column);
+        tables::note_text_order(column, self.has_text, out);
         for (mut key, line) in self.best.drain() {
             key.extend_from_slice(&line);
             out.emit(&key, &line)?;

@@ -660,3 +660,18 @@ fn text_in_another_encoding_after_the_sample_is_not_replaced() {
     let found = world.lines(&groupby, &inputs[..1]);
     assert_eq!(found[0], "{\"k\":\"M\u{fc}ller\",\"count\":1}");
 }
+
+#[test]
+fn text_after_an_empty_sample_is_reported_when_it_is_ordered() {
+    let world = World::new();
+    let name = "table:splits in which `v` was compared as text";
+    for (last, expected) in [("\"9,5\"", 1), ("9.5", 0)] {
+        let input = [world.write("a.csv", format!("k,v\n{}2,{last}\n", "1,\n".repeat(1_500)))];
+        for job in [
+            builtin("top", &[("by", "v")]),
+            builtin("groupby", &[("agg", "max(v)")]),
+        ] {
+            assert_eq!(counter(&world, &job, &input, name), expected, "{job:?}");
+        }
+    }
+}

@@ -72,6 +72,8 @@ pub(super) struct GroupMapper {
     terms: Vec<Term>,
     /// By aggregate.
     entry_terms: Vec<EntryTerms>,
+    /// The columns of `min` and `max` that have text, although their sample had none.
+    late_texts: BTreeSet<usize>,
 }
 
 impl GroupMapper {
@@ -111,6 +113,7 @@ impl GroupMapper {
             codes: Vec::new(),
             ids: Vec::new(),
             terms: Vec::new(),
+            late_texts: BTreeSet::new(),
         }
     }
 
@@ -188,7 +191,11 @@ impl GroupMapper {
             };
             if !has_terms && aggregate.function != Function::Count {
                 for row in rows.clone() {
-                    check_encoding(self.dialect, row, batch.get(row, *index))?;
+                    let value = batch.get(row, *index);
+                    check_encoding(self.dialect, row, value)?;
+                    if column.kind != Kind::Text && value.cell(column.kind).kind() == Kind::Text {
+                        self.late_texts.insert(*index);
+                    }
                 }
             }
             if !has_terms {
@@ -379,7 +386,7 @@ impl RowMapper for GroupMapper {
                 (aggregate.function, source)
                 && noted.insert(*at)
             {
-                tables::note_text_order(Some(column), out);
+                tables::note_text_order(Some(column), self.late_texts.contains(at), out);
             }
         }
         if !self.is_grouped && self.ends.is_empty() {
