@@ -282,11 +282,23 @@ impl Dialect {
     pub fn line(self, fragments: &[&[u8]], line: &mut Vec<u8>) {
         line.clear();
         line.extend((self == Self::Json).then_some(b'{'));
+        let has_values = fragments.iter().any(|fragment| !fragment.is_empty());
         let fragments = fragments.iter().filter(|fragment| !fragment.is_empty());
         for (at, fragment) in fragments.enumerate() {
             line.extend_from_slice(&fragment[usize::from(at == 0)..]);
         }
         line.extend((self == Self::Json).then_some(b'}'));
+        if has_values && self.is_blank(line) {
+            line.insert(0, b'"');
+            line.push(b'"');
+        }
+    }
+
+    /// Whether text is a single blank CSV field. Readers skip such a line unless it is quoted.
+    #[inline]
+    fn is_blank(self, text: &[u8]) -> bool {
+        let is_space = |byte: &u8| byte.is_ascii_whitespace() && self != Self::Csv(*byte);
+        self != Self::Json && text.iter().all(is_space)
     }
 
     /// Writes the [`Self::line`] of some fragments, without building it first.
@@ -300,6 +312,11 @@ impl Dialect {
             *first = &first[1..];
         }
         match (self, fragments) {
+            (Self::Csv(_), [a, b, c])
+                if self.is_blank(a) && self.is_blank(b) && self.is_blank(c) =>
+            {
+                out.write_parts(&[b"\"", a, b, c, b"\""])
+            }
             (Self::Csv(_), _) => out.write_parts(&fragments),
             (Self::Json, [a, b, c]) => out.write_parts(&[b"{", a, b, c, b"}"]),
         }

@@ -675,3 +675,20 @@ fn text_after_an_empty_sample_is_reported_when_it_is_ordered() {
         }
     }
 }
+
+#[test]
+fn a_row_of_one_blank_value_is_not_a_blank_line() {
+    let world = &mut World::new();
+    let input = [world.write("a.jsonl", "{\"k\":null}\n{\"k\":\"a\"}\n{\"k\":\"  \"}\n")];
+    let csv = output(world, &builtin("convert", &[("output", "csv")]), &input);
+    assert_eq!(csv, "k\n\"\"\na\n\"  \"\n");
+    let input = [world.write("a.csv", csv)];
+    check(world, &builtin("groupby", &[]), &input, "count\n3\n");
+    let input = [world.write("b.csv", "k,v\n1,\n")];
+    check(
+        world,
+        &builtin("groupby", &[("agg", "max(v)")]),
+        &input,
+        "max(v)\n\"\"\n",
+    );
+}
