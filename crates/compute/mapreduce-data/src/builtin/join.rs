@@ -96,6 +96,7 @@ impl Job for Join {
             plan,
             unmatched: [0; 2],
             keys_not_utf8: 0,
+            is_first: context.task == 0,
             left: Vec::new(),
             ends: Vec::new(),
         }))
@@ -413,6 +414,8 @@ struct JoinReducer {
     unmatched: [usize; 2],
     /// Keys without a match that are not UTF-8. The other input may have them in UTF-8.
     keys_not_utf8: i64,
+    /// Whether this task reports what concerns the whole job.
+    is_first: bool,
     /// The current key as a fragment.
     key: Vec<u8>,
     key_prefix_len: usize,
@@ -485,6 +488,10 @@ impl Reducer for JoinReducer {
         {
             let name = format!("rows of the {side} input whose key has no match");
             out.count("join", &name, i64::try_from(count).unwrap_or(i64::MAX));
+        }
+        for key in self.plan.mixed_keys.iter().filter(|_| self.is_first) {
+            let name = format!("`{key}` was compared as text because one input has text in it");
+            out.count("join", &name, 1);
         }
         if self.keys_not_utf8 > 0 {
             let name = "keys without a match that are not UTF-8 (see --encoding)";

@@ -692,3 +692,17 @@ fn a_row_of_one_blank_value_is_not_a_blank_line() {
         "max(v)\n\"\"\n",
     );
 }
+
+#[test]
+fn a_join_of_numbers_with_text_is_reported() {
+    let world = World::new();
+    let name = "join:`id` was compared as text because one input has text in it";
+    for (last, expected) in [("X9", 1), ("9", 0)] {
+        let left = world.write("a.csv", format!("id,a\n1,1\n{last},2\n"));
+        let inputs = [left, world.write("b.csv", "id,b\n1.0,p\n")];
+        assert_eq!(
+            counter(&world, &builtin("join", &[]), &inputs, name),
+            expected
+        );
+    }
+}

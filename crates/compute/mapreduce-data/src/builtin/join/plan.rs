@@ -32,6 +32,9 @@ pub(super) struct JoinPlan {
     pub(super) keys: Vec<Column>,
     pub(super) sides: [Side; 2],
     has_header: bool,
+    /// The names of the keys that are numbers in one input and text in the other.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) mixed_keys: Vec<String>,
     /// The delimiters, for a job whose splits do not record their layout.
     pub(super) delimiters: Option<[u8; 2]>,
 }
@@ -117,6 +120,7 @@ impl JoinArgs {
             }],
             sides: [side(0)?, side(1)?],
             has_header: false,
+            mixed_keys: Vec::new(),
             delimiters: Some(delimiters),
         })
     }
@@ -224,6 +228,7 @@ impl JoinArgs {
             }
         };
         let keys: Vec<Column> = left_keys.iter().zip(&right_keys).map(key).collect();
+        let mixed_keys = mixed_keys(&schemas, [&left_keys, &right_keys]);
         let mut taken: BTreeSet<String> = keys.iter().map(|key| key.name.clone()).collect();
         let needs_columns =
             dialect == Dialect::Json || self.kept != [false; 2] || self.table.null.is_some();
@@ -262,6 +267,7 @@ impl JoinArgs {
             ],
             keys,
             has_header,
+            mixed_keys,
             delimiters: None,
         })
     }
@@ -327,4 +333,17 @@ impl JoinPlan {
             .chain(others)
             .map(String::as_str)
     }
+}
+
+/// The first input's names for the keys that are numbers in one input and text in the other.
+fn mixed_keys(schemas: &[Schema; 2], [left, right]: [&[usize]; 2]) -> Vec<String> {
+    let name = |(left, right): (&usize, &usize)| {
+        let (left, right) = (
+            schemas[0].columns().get(*left)?,
+            schemas[1].columns().get(*right)?,
+        );
+        let kinds = [left.kind, right.kind];
+        (kinds.contains(&Kind::Number) && kinds.contains(&Kind::Text)).then(|| left.name.clone())
+    };
+    left.iter().zip(right).filter_map(name).collect()
 }
