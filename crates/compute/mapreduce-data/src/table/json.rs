@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 
+use crate::table::number::Number;
 use crate::table::{Cell, Kind};
 
 /// The keys and values of an object; `None` if the text is anything else.
@@ -54,6 +55,17 @@ pub(crate) fn cell(value: &[u8]) -> Option<Cell<'_>> {
         },
         _ => Cell::new(Kind::Number, value),
     })
+}
+
+/// The type that a sampled JSON value suggests for its column. JSON has no literal for NaN and the
+/// infinities, so they are written as strings.
+pub(super) fn suggested_kind(cell: &Cell<'_>) -> Kind {
+    match cell.kind() {
+        Kind::Text if matches!(Number::parse(cell.text()), Some(Number::Special(_))) => {
+            Kind::Number
+        }
+        kind => kind,
+    }
 }
 
 #[cfg(test)]

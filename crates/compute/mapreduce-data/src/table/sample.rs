@@ -96,7 +96,7 @@ pub(super) fn find_key(
             *budget = budget.saturating_sub(record.len() + 1);
             let members = finder.find(record).and_then(|_| json::members(record));
             if let Some((_, cell)) = members.iter().flatten().find(|(key, _)| key == name) {
-                let (name, kind) = (name.to_owned(), cell.kind());
+                let (name, kind) = (name.to_owned(), json::suggested_kind(cell));
                 return Ok(Some(Column { name, kind }));
             }
         }

@@ -401,7 +401,7 @@ impl<'a> File<'a> {
         let (mut columns, mut cells) = (Columns::default(), Vec::new());
         let objects = records.iter().filter_map(|(_, text)| json::members(text));
         for (name, cell) in objects.flatten() {
-            columns.add(&name, cell.kind());
+            columns.add(&name, json::suggested_kind(&cell));
             cells.resize_with(columns.all.len(), Vec::new);
             cells[columns.index[&*name]].push(cell);
         }

@@ -112,3 +112,26 @@ fn int96_timestamps_keep_their_nanoseconds() {
     ];
     assert_eq!(world.lines(&builtin("sort", &[]), &input), expected);
 }
+
+/// The rows of a table after conversion to Parquet, sorted.
+fn through_parquet(world: &mut World, input: String) -> Vec<String> {
+    world.partitions = 1;
+    let parts = world.run(&builtin("convert", &[("output", "parquet")]), &[input]);
+    let converted = [world.write("converted.parquet", &parts[0])];
+    world.lines(&builtin("distinct", &[]), &converted)
+}
+
+#[test]
+fn a_column_with_nan_stays_numeric_through_json_lines() {
+    let world = &mut World::new();
+    let input = [world.write("a.csv", "v\n10.5\n9.5\nNaN\n-inf\n")];
+    let rows = world.run(&builtin("top", &[("by", "v"), ("output", "jsonl")]), &input);
+    let rows = world.write("a.jsonl", rows.concat());
+    let expected = [
+        r#"{"v":"-Infinity"}"#,
+        r#"{"v":"NaN"}"#,
+        r#"{"v":10.5}"#,
+        r#"{"v":9.5}"#,
+    ];
+    assert_eq!(through_parquet(world, rows), expected);
+}

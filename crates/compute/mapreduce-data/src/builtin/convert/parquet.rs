@@ -60,7 +60,9 @@ impl ColumnType {
             Kind::Number if parse::<i64>(text).is_ok() => Self::Int64,
             Kind::Number if text.iter().all(is_digit) => Self::BigInteger,
             Kind::Number if parse::<f64>(text).is_ok() => Self::Double,
-            Kind::Text if column == Kind::Number && is_special() => Self::Double,
+            Kind::Text if matches!(column, Kind::Number | Kind::Null) && is_special() => {
+                Self::Double
+            }
             _ => Self::String,
         }
     }
