@@ -180,6 +180,13 @@ impl Schema {
         found.last().copied().filter(|_| found.len() > 1)
     }
 
+    /// Appends a column for a JSON key that no sample has.
+    #[cfg(feature = "parquet")]
+    pub(crate) fn push_key(&mut self, name: String) {
+        let kind = Kind::Null;
+        self.columns.push(Column { name, kind });
+    }
+
     /// Whether a table without names has columns beyond those in its files.
     pub(crate) const fn has_partitions(&self) -> bool {
         self.columns.len() > self.positional

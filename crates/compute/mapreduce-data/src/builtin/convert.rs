@@ -98,8 +98,11 @@ impl Job for Convert {
     fn prepare(&self, splits: &[Split], _: u32, cancel: &Cancel) -> Result<Args, TaskError> {
         #[cfg(feature = "parquet")]
         if let (Some(plan), Some(_)) = (&self.plan, &self.types) {
-            let types = parquet::infer_types(&plan.schema, splits, cancel)?;
-            return Ok(Args::from([(TYPES.to_owned(), types)]));
+            let (schema, types) = parquet::infer_types(&plan.schema, splits, cancel)?;
+            let dialect = plan.dialect;
+            let mut args = crate::spec::plan_args(&TablePlan { schema, dialect });
+            args.insert(TYPES.to_owned(), types);
+            return Ok(args);
         }
         let _ = (splits, cancel);
         Ok(Args::new())

@@ -135,3 +135,18 @@ fn a_column_with_nan_stays_numeric_through_json_lines() {
     ];
     assert_eq!(through_parquet(world, rows), expected);
 }
+
+#[test]
+fn a_json_key_after_the_sample_becomes_a_parquet_column() {
+    let world = &mut World::new();
+    world.split_bytes = 4_000;
+    let rows = "{\"x\":1}\n".repeat(1_500);
+    let rows = format!("{rows}{{\"x\":2,\"y\":5}}\n{rows}{{\"y\":0.5}}\n");
+    let input = world.write("a.jsonl", rows);
+    let expected = [
+        r#"{"x":1,"y":null}"#,
+        r#"{"x":2,"y":5.0}"#,
+        r#"{"x":null,"y":0.5}"#,
+    ];
+    assert_eq!(through_parquet(world, input), expected);
+}

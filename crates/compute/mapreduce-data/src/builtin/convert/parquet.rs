@@ -1,7 +1,7 @@
 //! Parquet output.
 //!
 //! All files of a job need one schema, and a sample cannot tell whether every number is an integer.
-//! So planning reads the whole table once to choose the column types.
+//! So planning reads the whole table once to find all JSON keys and choose the column types.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -18,7 +18,7 @@ use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use parquet::schema::types::Type;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{TaskError, UserError};
+use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{Output, Reducer, Values};
 use crate::input::{Reader, parquet_decimals};
 use crate::progress::Cancel;
@@ -33,6 +33,8 @@ const NULL: u32 = u32::MAX;
 /// The most digits of a decimal that is stored as `INT64`, and of one that is stored in 16 bytes.
 const INT64_DIGITS_MAX: i32 = 18;
 const DECIMAL_DIGITS_MAX: i32 = 38;
+/// The most JSON keys that become columns although no sample has them.
+const LATE_KEYS_MAX: usize = 4_096;
 
 /// The type of a column. Each numeric type can hold the values of those before it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -164,6 +166,31 @@ impl Observed {
     }
 }
 
+/// The JSON keys that no sample has, by first appearance.
+#[derive(Default)]
+struct LateKeys {
+    all: Vec<(String, Observed)>,
+    index: BTreeMap<String, usize>,
+}
+
+impl LateKeys {
+    fn add(&mut self, name: &str, observed: Observed) -> Result<(), SpecError> {
+        if let Some(at) = self.index.get(name) {
+            self.all[*at].1.merge(observed);
+            return Ok(());
+        }
+        if self.all.len() == LATE_KEYS_MAX {
+            return Err(SpecError::Task(format!(
+                "more than {LATE_KEYS_MAX} JSON keys occur only after the first rows, and each \
+                 would be a Parquet column: use jsonl as the row format"
+            )));
+        }
+        self.index.insert(name.to_owned(), self.all.len());
+        self.all.push((name.to_owned(), observed));
+        Ok(())
+    }
+}
+
 /// Whether the nearest double is written as this number, in its shortest form or with as many
 /// decimals (as `%.17g` does). The text is in plain notation.
 fn fits_double(text: &[u8]) -> bool {
@@ -189,33 +216,43 @@ fn split_point(text: &[u8]) -> [&[u8]; 2] {
     [parts.next(), parts.next()].map(Option::unwrap_or_default)
 }
 
-/// Reads all rows and returns the column types as JSON.
+/// Reads all rows and returns the schema with every JSON key, and the column types as JSON.
 pub(super) fn infer_types(
     schema: &Schema,
     splits: &[Split],
     cancel: &Cancel,
-) -> Result<String, TaskError> {
+) -> Result<(Schema, String), TaskError> {
     let schema = Arc::new(schema.clone());
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let mut types = vec![Observed::NOTHING; schema.columns().len()];
+    let mut late = LateKeys::default();
     thread::scope(|scope| {
         let shares = splits.chunks(splits.len().div_ceil(threads).max(1));
         let scans = shares.map(|share| scope.spawn(|| scan(&schema, share, cancel)));
         for scan in scans.collect::<Vec<_>>() {
-            let found = scan
+            let (found, keys) = scan
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
             for (known, found) in types.iter_mut().zip(found) {
                 known.merge(found);
             }
+            for (name, observed) in keys.all {
+                late.add(&name, observed)?;
+            }
         }
         Ok::<_, TaskError>(())
     })?;
+    let mut schema = Arc::unwrap_or_clone(schema);
+    for (name, observed) in late.all {
+        schema.push_key(name);
+        types.push(observed);
+    }
     let decimals = declared_decimals(splits)?;
     let types: Vec<ColumnType> = (types.into_iter().zip(schema.names()))
         .map(|(observed, name)| observed.column_type(decimals.get(name).copied()))
         .collect();
-    Ok(serde_json::to_string(&types).expect("types are plain data"))
+    let types = serde_json::to_string(&types).expect("types are plain data");
+    Ok((schema, types))
 }
 
 /// The columns that are Parquet decimals in every file, with a precision and scale that hold all.
@@ -244,7 +281,8 @@ fn scan(
     schema: &Arc<Schema>,
     splits: &[Split],
     cancel: &Cancel,
-) -> Result<Vec<Observed>, TaskError> {
+) -> Result<(Vec<Observed>, LateKeys), TaskError> {
+    let mut late = LateKeys::default();
     let mut types = vec![Observed::NOTHING; schema.columns().len()];
     for split in splits {
         let decoder = Decoder::open(Arc::clone(schema), split)?;
@@ -261,18 +299,19 @@ fn scan(
                 {
                     known.merge(Observed::of(cell, column.kind));
                 }
+                for (name, cell) in &row.extra {
+                    late.add(name, Observed::of(cell, Kind::Null))?;
+                }
             }
         }
     }
-    Ok(types)
+    Ok((types, late))
 }
 
 /// A row for the shuffle: the length and text of each value.
 pub(super) fn encode(row: &Row<'_>) -> Result<Vec<u8>, String> {
     if let Some((name, _)) = row.extra.first() {
-        return Err(format!(
-            "the key `{name}` does not occur in the first rows of any file, so it has no column"
-        ));
+        return Err(format!("the key `{name}` is new since the job was planned"));
     }
     let mut bytes = Vec::new();
     for cell in &row.cells {
