@@ -54,6 +54,16 @@ pub fn split(command: &str) -> Result<Vec<String>, SpecError> {
     Ok(words)
 }
 
+/// A command line that [`split`] turns into these words.
+pub(super) fn join(words: &[String]) -> String {
+    let is_special = |it: char| it.is_ascii_whitespace() || "'\"\\".contains(it);
+    let quote = |word: &String| match word.is_empty() || word.contains(is_special) {
+        true => format!("'{}'", word.replace('\'', "'\\''")),
+        false => word.clone(),
+    };
+    words.iter().map(quote).collect::<Vec<_>>().join(" ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -69,10 +79,13 @@ mod tests {
                 &["sh", "-c", "cut -f1 | tr a-z A-Z"],
             ),
             ("a\"b\"'c'", &["abc"]),
+            ("a \"it's\"", &["a", "it's"]),
             ("a \"\\n\" '\\'", &["a", "\\n", "\\"]),
         ];
         for (command, expected) in cases {
             assert_eq!(split(command).unwrap(), *expected, "{command}");
+            let joined = join(&split(command).unwrap());
+            assert_eq!(split(&joined).unwrap(), *expected, "{joined}");
         }
         for command in ["", "  ", "'a", "\"a", "a\\", "'' a", "a \0"] {
             assert!(split(command).is_err(), "{command:?}");

@@ -20,6 +20,7 @@ use crate::function::TaskContext;
 use crate::limits;
 use crate::progress::Cancel;
 use crate::settings;
+use crate::streaming::command_line;
 use crate::streaming::report::{Errors, Report};
 
 /// Larger pipes mean fewer context switches; the system may refuse the size.
@@ -81,7 +82,7 @@ impl Program {
         env: &BTreeMap<String, String>,
         context: &TaskContext,
     ) -> Result<Self, UserError> {
-        let command = words.join(" ");
+        let command = command_line::join(words);
         let (program, args) = words.split_first().expect("a command line has a word");
         let start = || -> io::Result<(Child, ChildStdin, ChildStdout, ChildStderr)> {
             let mut command = Command::new(program);

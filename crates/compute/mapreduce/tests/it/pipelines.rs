@@ -47,6 +47,10 @@ fn a_failed_overwrite_leaves_the_earlier_output_intact() {
     let again = |map| run(&lab, &["--map", map, "--input", "in", "--overwrite"]);
     let text = failed(&again("sh -c 'echo broken >&2; exit 1'"));
     assert!(text.contains("_kontiki/pending/history.jsonl"), "{text}");
+    assert!(
+        text.contains("`sh -c 'echo broken >&2; exit 1'` ended"),
+        "{text}"
+    );
     let after = files(&lab.output());
     for (path, bytes) in &before {
         assert!(after.get(path) == Some(bytes), "{}", path.display());
