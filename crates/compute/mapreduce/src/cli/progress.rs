@@ -146,8 +146,8 @@ impl Bar {
 fn line(status: &Status, view: &View) -> String {
     let workers = view.workers.iter().filter(|w| w.state != "lost").count();
     format!(
-        "{}: map {}/{}, {} read; reduce {}/{}, {} written; {} attempts on {workers} workers, {} \
-         failed, {:.1} s",
+        "{}: map {}/{}, {} read; reduce {}/{}, {} written; {} attempts running on {workers} \
+         workers, {} failed, {:.1} s",
         status.summary.id,
         view.maps.done,
         view.maps.total,
