@@ -18,6 +18,7 @@ use crate::options::Options;
 mod colours;
 mod destination;
 mod ids;
+mod names;
 mod picture;
 mod plane;
 mod staging;
@@ -31,8 +32,6 @@ pub use sweep::{Score, write_sweep};
 /// Numpy's header for one column of `<i4`, padded to a fixed size so that it can be written
 /// last.
 const NPY_HEADER_BYTES: usize = 128;
-const CENTROIDS: &str = "centroids.csv";
-const BY_ID: &str = "assignments-by-id.csv";
 
 /// The directory of a job's results.
 #[derive(Debug)]
@@ -84,9 +83,9 @@ impl Results {
         check_directory(directory)?;
         fs::create_dir_all(directory).map_err(write_error(directory))?;
         let name = if binary {
-            "assignments.npy"
+            names::ASSIGNMENTS_NPY
         } else {
-            "assignments.csv"
+            names::ASSIGNMENTS_CSV
         };
         let path = directory.join(name);
         let unnamed = tempfile::tempfile_in(directory).map_err(write_error(&path))?;
@@ -176,27 +175,23 @@ impl Results {
         let plot = picture::Plot::of(outcome, &self.names);
         let centroids = header(&self.names) + &csv(&outcome.centers, outcome.dimension);
         let files = [
-            (CENTROIDS, centroids),
-            ("iterations.csv", iterations_csv(outcome)),
-            ("summary.json", summary(outcome, options, self.skipped)),
-            ("clusters.svg", plot.scatter()),
-            ("convergence.svg", plot.convergence()),
+            (names::CENTROIDS, centroids),
+            (names::ITERATIONS, iterations_csv(outcome)),
+            (names::SUMMARY, summary(outcome, options, self.skipped)),
+            (names::CLUSTERS, plot.scatter()),
+            (names::CONVERGENCE, plot.convergence()),
         ];
         for (name, text) in files {
             staging.add_text(&self.directory.join(name), &text)?;
         }
-        let model_path = Saved::path(&self.directory.join(CENTROIDS));
-        match &self.model {
-            Some(model) => staging.add_text(&model_path, &json(model))?,
-            None => staging.remove(model_path),
+        if let Some(model) = &self.model {
+            staging.add_text(&self.directory.join(names::MODEL), &json(model))?;
         }
-        let path = self.directory.join(BY_ID);
-        match &self.by_id {
-            Some((dataset, assigned)) => {
-                staging.add(&path, |file| ids::write(dataset, assigned, file, &path))?;
-            }
-            None => staging.remove(path),
+        if let Some((dataset, assigned)) = &self.by_id {
+            let path = self.directory.join(names::BY_ID);
+            staging.add(&path, |file| ids::write(dataset, assigned, file, &path))?;
         }
+        staging.remove_stale(&self.directory)?;
         staging.commit()
     }
 

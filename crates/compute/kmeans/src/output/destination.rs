@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use mapreduce_data::storage;
 use tempfile::TempDir;
 
-use super::{BY_ID, CENTROIDS};
+use super::names::stale;
 use crate::job::JobError;
-use crate::model::Saved;
 
 /// The place for one set of result files. For a store, they are first written to a temporary
 /// directory.
@@ -65,6 +64,10 @@ impl Destination {
                 .into_owned()
         };
         let names: Vec<String> = files.iter().map(name_of).collect();
+        let store = storage::open(&self.location).map_err(io::Error::other)?;
+        let is_new = |name: &str| names.iter().any(|new| new == name);
+        let exists = |name: &str| store.open(name).map(|file| file.is_some());
+        let stale = stale(is_new, exists).map_err(io::Error::other)?;
         for (path, name) in files.iter().zip(&names) {
             let mut file = File::open(path)?;
             let upload = storage::upload(&self.location, name, file.metadata()?.len());
@@ -72,14 +75,6 @@ impl Destination {
             io::copy(&mut file, &mut upload)?;
             upload.finish().map_err(io::Error::other)?;
         }
-        // An earlier job's optional files would contradict the new centroids.
-        let model = name_of(&Saved::path(Path::new(CENTROIDS)));
-        let has = |name: &str| names.iter().any(|known| known == name);
-        let stale: Vec<&str> = [model.as_str(), BY_ID]
-            .into_iter()
-            .filter(|name| has(CENTROIDS) && !has(name))
-            .collect();
-        let removed = storage::open(&self.location).and_then(|store| store.remove(&stale));
-        removed.map_err(io::Error::other)
+        store.remove(&stale).map_err(io::Error::other)
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use super::write_error;
+use super::{names, write_error};
 use crate::job::JobError;
 
 /// New files in a hidden directory beside their targets. Dropping it discards them.
@@ -53,9 +53,13 @@ impl Staging {
         })
     }
 
-    /// Marks a file that an earlier job may have written and that would contradict the new ones.
-    pub(super) fn remove(&mut self, target: PathBuf) {
-        self.stale.push(target);
+    /// Marks the results of an earlier run that the files added so far do not replace.
+    pub(super) fn remove_stale(&mut self, directory: &Path) -> Result<(), JobError> {
+        let is_new = |name: &str| self.targets.contains(&directory.join(name));
+        let stale = names::stale(is_new, |name| directory.join(name).try_exists());
+        let stale = stale.map_err(write_error(directory))?;
+        self.stale = stale.iter().map(|name| directory.join(name)).collect();
+        Ok(())
     }
 
     /// Renames the files into place and returns their paths.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kmeans_kernels::distance_squared;
 
-use super::{Staging, picture};
+use super::{Staging, names, picture};
 use crate::job::{JobError, Outcome};
 use crate::limits::SILHOUETTE_POINTS_MAX;
 
@@ -35,6 +35,7 @@ impl Score {
 }
 
 /// Writes `sweep.csv`, `elbow.svg` and `silhouette.svg` to a directory and returns their paths.
+/// Removes the results of an earlier job with one k from it.
 ///
 /// # Errors
 ///
@@ -60,12 +61,13 @@ pub fn write_sweep(directory: &Path, scores: &[Score]) -> Result<Vec<PathBuf>, J
     let silhouette = picture::line_chart(title, ["k", "silhouette"], &silhouettes);
     let mut staging = Staging::new(directory)?;
     for (name, text) in [
-        ("sweep.csv", table),
-        ("elbow.svg", elbow),
-        ("silhouette.svg", silhouette),
+        (names::SWEEP, table),
+        (names::ELBOW, elbow),
+        (names::SILHOUETTE, silhouette),
     ] {
         staging.add_text(&directory.join(name), &text)?;
     }
+    staging.remove_stale(directory)?;
     staging.commit()
 }
 

@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
-use kmeans::output::Results;
-use kmeans::{Dataset, Init, Isa, Options};
+use kmeans::output::{Results, Score, write_sweep};
+use kmeans::{Dataset, Init, Isa, Missing, Options};
 
+use crate::world::World;
 use crate::{fit, names, testdata};
 
 fn write(directory: &tempfile::TempDir, name: &str, text: &str) -> PathBuf {
@@ -139,19 +140,22 @@ fn files_are_complete_and_predict_agrees() {
     let dataset = Dataset::inspect(&names(&[testdata("digits.csv")])).unwrap();
     let (outcome, assigned) =
         kmeans::local::fit(&dataset, &options, Isa::detect(), &mut |_| {}).unwrap();
-    for binary in [false, true] {
+    let write_results = |binary| {
         let mut results = Results::create(directory.path(), 10, binary).unwrap();
         results.assign(&assigned[..1000]).unwrap();
         results.assign(&assigned[1000..]).unwrap();
         let files = results.finish(&outcome, &options).unwrap();
         assert_eq!(files.len(), 6);
-    }
+    };
+    write_results(false);
     let read = |name: &str| fs::read_to_string(directory.path().join(name)).unwrap();
     let lines: Vec<u32> = read("assignments.csv")
         .lines()
         .map(|l| l.parse().unwrap())
         .collect();
     assert_eq!(lines, assigned);
+    write_results(true);
+    assert!(!directory.path().join("assignments.csv").exists());
     let npy = directory.path().join("assignments.npy");
     let (columns, values) = kmeans::read_small(&npy.display().to_string()).unwrap();
     assert_eq!(columns, 1);
@@ -190,4 +194,19 @@ fn files_are_complete_and_predict_agrees() {
         assert_eq!(svg.matches("<circle ").count(), circles, "{name}");
         assert!(!svg.contains("NaN") && !svg.contains("inf"), "{name}");
     }
+}
+
+#[test]
+fn a_sweep_and_a_single_job_replace_each_others_results_and_no_other_files() {
+    let world = World::new(Missing::Refuse);
+    let (outcome, _) = world.fit("1\n2\n9\n", 2).unwrap();
+    let (out, scores) = (world.path("out"), [Score::of(&outcome)]);
+    let count = || fs::read_dir(&out).unwrap().count();
+    write_sweep(&out, &scores).unwrap();
+    assert_eq!(count(), 3);
+    world.write("out/summary.json", "the user's own");
+    write_sweep(&out, &scores).unwrap();
+    assert_eq!(world.result("summary.json"), "the user's own");
+    world.fit("1\n2\n9\n", 2).unwrap();
+    assert_eq!(count(), 6);
 }
