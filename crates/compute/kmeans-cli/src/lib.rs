@@ -300,6 +300,7 @@ async fn job(mut args: RunArgs) -> Result<ExitCode> {
         scheduled::adapt(&mut args)?;
     }
     let (options, setup) = plan(&args)?;
+    kmeans::output::check_run_output(&args.input, &args.output, args.k.clone())?;
     let (reading, preprocessing) = (
         args.reading.reading()?,
         args.model.preprocessing(&args.reading),
@@ -529,6 +530,8 @@ impl Progress {
 }
 
 fn predict(args: &PredictArgs) -> Result<ExitCode> {
+    let targets: Vec<PathBuf> = args.output.iter().chain(&args.by_id).cloned().collect();
+    kmeans::output::check_prediction_output(&args.input, &args.centroids, &targets)?;
     let model = Model::read(&args.centroids).context(Hint::new(
         "cannot use the centroids",
         "pass the centroids.csv that `kontiki kmeans run` wrote with --centroids",

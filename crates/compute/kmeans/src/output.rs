@@ -19,6 +19,7 @@ mod colours;
 mod destination;
 mod ids;
 mod names;
+mod overlap;
 mod picture;
 mod plane;
 mod staging;
@@ -26,6 +27,7 @@ mod sweep;
 
 pub use destination::Destination;
 pub use ids::write_by_id;
+pub use overlap::{check_prediction_output, check_run_output};
 use staging::Staging;
 pub use sweep::{Score, write_sweep};
 

@@ -103,3 +103,51 @@ fn weights_reach_the_workers() {
     let centroids = fs::read_to_string(directory.path().join("kmeans-out/centroids.csv"));
     assert_eq!(centroids.unwrap(), "x\n1\n100\n");
 }
+
+#[test]
+fn results_are_not_written_over_an_input_or_the_model() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let points = "id,x\n1,1\n2,2\n3,9\n";
+    let inputs = ["f/a.csv", "d/assignments.csv", "d/k-3/centroids.csv"];
+    for path in inputs.map(|name| directory.join(name)) {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, points).unwrap();
+    }
+    std::os::unix::fs::symlink("f/a.csv", directory.join("link.csv")).unwrap();
+    // Beside the input, the results replace nothing.
+    succeeds(kmeans(
+        directory,
+        "run --input f/a.csv -k 2 --output f",
+        b"",
+    ));
+    let predict = "predict --centroids f/centroids.csv --input f/a.csv --id-column id";
+    for (command, cause) in [
+        ("run --input f -k 2 --output f", "is also the output"),
+        (
+            "run --input d/assignments.csv -k 2 --output ./d",
+            "is also the output",
+        ),
+        ("run --input d/k-3 -k 2..3 --output d", "is also the output"),
+        (
+            &format!("{predict} --output link.csv"),
+            "is also the output",
+        ),
+        (&format!("{predict} --by-id f/a.csv"), "is also the output"),
+        (
+            &format!("{predict} --output f/centroids.csv"),
+            "is also the output",
+        ),
+        (&format!("{predict} --output o --by-id ./o"), "two outputs"),
+    ] {
+        let refused = kmeans(directory, command, b"");
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert!(
+            refused.status.code() == Some(2) && said.contains(cause),
+            "{command}: {said}"
+        );
+    }
+    for name in inputs {
+        assert_eq!(fs::read_to_string(directory.join(name)).unwrap(), points);
+    }
+}
