@@ -30,6 +30,9 @@ pub(crate) struct Range {
     schema: Schema,
     /// The index of each column and the length of its lists: 0 for plain numbers.
     pub(crate) columns: Vec<(usize, usize)>,
+    /// Whether every column that is not dropped is a coordinate, so no JSON key may be ignored.
+    #[serde(default)]
+    takes_all: bool,
 }
 
 /// The splits and columns of all inputs; `None` if they do not need this reader or have no rows.
@@ -48,7 +51,8 @@ pub(crate) fn inspect(
         .iter()
         .chain(&reading.drop)
         .chain(&reading.like);
-    let is_needed = named.any(is_partition) || files.iter().any(is_json);
+    let has_json = files.iter().any(is_json);
+    let is_needed = has_json || named.any(is_partition);
     let is_job_output = |file: &Found| {
         file.location
             .rsplit('/')
@@ -71,7 +75,7 @@ pub(crate) fn inspect(
         ..InputOptions::default()
     };
     let (schema, splits) =
-        scan(&plan_splits(inputs, &options)?, reading).map_err(|error| match error {
+        scan(&plan_splits(inputs, &options)?, reading, has_json).map_err(|error| match error {
             TaskError::Input(error) => error.into(),
             other => InputError::file(&all, other.to_string()),
         })?;
@@ -94,6 +98,7 @@ pub(crate) fn inspect(
             split,
             schema: schema.clone(),
             columns: columns.clone(),
+            takes_all: reading.columns.is_empty() && reading.like.is_empty(),
         }
         .into_segment()
     };
@@ -121,9 +126,21 @@ fn is_json(file: &Found) -> bool {
         || file.location.ends_with(".json") && starts_with_object()
 }
 
-fn scan(splits: &[Split], reading: &Reading) -> Result<(Schema, Vec<Split>), TaskError> {
+/// With `has_json`, the keys that the options name are searched for beyond the first rows.
+fn scan(
+    splits: &[Split],
+    reading: &Reading,
+    has_json: bool,
+) -> Result<(Schema, Vec<Split>), TaskError> {
     let mut options = ScanOptions::default();
     options.delimiter = reading.delimiter;
+    // Ranges and the elements of lists are not keys, and a search for them would be in vain.
+    let is_range = |name: &str| name.split('-').all(|part| part.parse::<usize>().is_ok());
+    options.names = [&reading.columns[..], &reading.drop, &reading.like].concat();
+    options
+        .names
+        .retain(|name| has_json && !name.contains('[') && !is_range(name));
+    options.are_names_required = !options.names.is_empty();
     options.header = match reading.header {
         Header::Auto | Header::Text => table::Header::Auto,
         Header::Yes => table::Header::Skip,
@@ -240,6 +257,13 @@ impl Range {
     ) -> Result<(), InputError> {
         let mut point = Vec::new();
         for_each_row(&self.split, &self.schema, |row| {
+            let late = row.extra.iter().find(|(_, cell)| cell.kind() != Kind::Null);
+            if let Some((key, _)) = late.filter(|_| self.takes_all) {
+                return Err(format!(
+                    "the key `{key}` does not occur in the first rows of any file: list the \
+                     coordinates with --columns, or leave it out with --drop"
+                ));
+            }
             point.clear();
             for &(at, length) in &self.columns {
                 let (start, name) = (point.len(), &self.schema.columns()[at].name);

@@ -199,3 +199,16 @@ fn a_failed_job_leaves_the_previous_result() {
     fails(world.fit(PEOPLE, 3), "convergence.svg");
     assert_eq!(snapshot(), before);
 }
+
+#[test]
+fn a_json_key_after_the_sample_is_not_ignored() {
+    let mut world = World::new(Missing::Mean);
+    let rows = "{\"x\":1}\n".repeat(1_500) + "{\"x\":9,\"y\":500}\n";
+    let input = world.write("a.jsonl", rows);
+    fails(world.fit_file(&input, 2), "line 1501: the key `y`");
+    for (columns, drop, dimension) in [("x,y", "", 2), ("x", "", 1), ("", "y", 1)] {
+        let names = |text: &str| text.split_terminator(',').map(str::to_owned).collect();
+        (world.reading.columns, world.reading.drop) = (names(columns), names(drop));
+        assert_eq!(world.dataset(&input).unwrap().dimension(), dimension);
+    }
+}
