@@ -262,7 +262,7 @@ fn parse(
         .parse(line, allow_missing, row)
         .map_err(|what| match cells.parse(line, true, row) {
             Ok(_) => what + MISSING_HINT,
-            Err(_) => what,
+            Err(_) => what + comma_hint(cells, line),
         })
 }
 
@@ -295,7 +295,24 @@ fn parse_irregular(
     match (has_missing, allow_missing) {
         (true, true) => Ok(Row::Point),
         (true, false) => Err(what + MISSING_HINT),
-        (false, _) => Err(what),
+        (false, _) => {
+            let delimiter = [b';', b'\t'].into_iter().find(|byte| line.contains(byte));
+            Err(what + comma_hint(&Cells { delimiter, ..cells }, line))
+        }
+    }
+}
+
+/// Advice for an invalid line that would be a point with decimal commas; otherwise empty.
+fn comma_hint(cells: &Cells, line: &[u8]) -> &'static str {
+    let cells = Cells {
+        decimal: Decimal::Comma,
+        ..cells.clone()
+    };
+    match cells.parse(line, true, &mut Vec::new()) {
+        Ok(Row::Point) if line.contains(&b',') => {
+            "; if it has decimal commas, pass --decimal comma"
+        }
+        _ => "",
     }
 }
 

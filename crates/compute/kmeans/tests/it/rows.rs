@@ -212,3 +212,12 @@ fn a_json_key_after_the_sample_is_not_ignored() {
         assert_eq!(world.dataset(&input).unwrap().dimension(), dimension);
     }
 }
+
+#[test]
+fn a_decimal_comma_after_the_sample_gets_advice() {
+    let mut world = World::new(Missing::Refuse);
+    let text = format!("x;y\n{}12;1,5\n", "900;1\n".repeat(300));
+    fails(world.fit(&text, 2), "pass --decimal comma");
+    world.reading.drop = words("x");
+    fails(world.fit(&text, 2), "pass --decimal comma");
+}
