@@ -159,8 +159,8 @@ impl Pool {
             }
             self.journal
                 .line(format_args!("  {task}: FAILURE ({})", status.message()));
-            tracing::warn!(role = self.role, slot, %address, %status, "lost a worker");
             last = status.message().to_owned();
+            tracing::warn!(role = self.role, slot, %address, reason = last, "lost a worker");
             self.lose(slot, generation).await;
         }
         Err(JobError::Attempts {
@@ -311,7 +311,7 @@ impl Pool {
                 child: None,
             }),
             Err(status) => {
-                tracing::warn!(role = self.role, %address, %status, "cannot reach a worker");
+                tracing::warn!(role = self.role, %address, reason = status.message(), "cannot reach a worker");
                 slot.gone = true;
                 None
             }
