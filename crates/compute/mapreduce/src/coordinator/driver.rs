@@ -476,7 +476,7 @@ impl Driver {
             return Err(
                 Error::new(format!("cannot persist a job with {splits} splits"))
                     .because(error)
-                    .hint("is there space for --store? a larger --split-size makes fewer splits"),
+                    .hint(persist_hint(splits)),
             );
         }
         self.enter(summary, spec.input_bytes());
@@ -587,6 +587,18 @@ impl Driver {
     }
 }
 
+/// The likely remedy for a job that cannot be stored.
+fn persist_hint(splits: usize) -> String {
+    /// Fewer splits take less than 1 MiB in the store.
+    const MANY_SPLITS: usize = 2_000;
+    let space = "free some space for the coordinator's state: `run` keeps it in --dir, by default \
+                 in the output directory, and `coordinator` in --store";
+    if splits < MANY_SPLITS {
+        return space.to_owned();
+    }
+    format!("make fewer splits with a larger --split-size, or {space}")
+}
+
 /// Releases a job's claim on an output that it will not publish.
 async fn give_back(spec: &JobSpec) {
     let (job, output) = (spec.id.clone(), spec.request.output.clone());
@@ -602,5 +614,20 @@ async fn give_back(spec: &JobSpec) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "cannot remove attempt files"),
         Err(error) => tracing::warn!(%error, "cannot remove attempt files"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_job_with_many_splits_is_told_to_make_fewer() {
+        let small = persist_hint(2);
+        assert!(
+            small.contains("--dir") && !small.contains("--split-size"),
+            "{small}"
+        );
+        assert!(persist_hint(100_000).contains("--split-size"));
     }
 }
