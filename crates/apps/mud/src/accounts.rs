@@ -3,19 +3,28 @@
 //! With a cluster, each account record that this region reads is copied to a local store. While the
 //! cluster is unreachable, passwords are checked against that cache; sign-ups and password changes
 //! are refused.
+//!
+//! A region that moves to a cluster copies its own accounts there once; see [`Accounts::migrate`].
 
 use core::time::Duration;
+use std::fs;
 use std::path::Path;
 
 use kv::accounts::{People, PeopleError};
-use kv::store::{Location, Store, StoreError};
-use mud_core::{Account, NotSigned, PasswordChange};
+use kv::store::{Expected, Location, Store, StoreError};
+use mud_core::{Account, Game, NotSigned, PasswordChange};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use crate::supervisor::StartError;
 
 const KIND: &str = "mud";
+
+/// The region's own account store, in the data directory.
+const LOCAL_DIR: &str = "accounts";
+
+/// A file in the data directory that exists while the cluster has the accounts of [`LOCAL_DIR`].
+const MIGRATED_FILE: &str = "accounts-migrated";
 
 /// A cluster that does not answer a read within this time counts as unreachable.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -66,9 +75,13 @@ impl Accounts {
         dir: &Path,
         must_connect: bool,
     ) -> Result<Self, StartError> {
-        let location = location.unwrap_or_else(|| Location::Directory(dir.join("accounts")));
+        let location = location.unwrap_or_else(|| Location::Directory(dir.join(LOCAL_DIR)));
         if matches!(location, Location::Directory(_)) {
             let local = Backend::open(&location).await?;
+            // Accounts that are created from now on need another migration.
+            if dir.join(MIGRATED_FILE).exists() {
+                fs::remove_file(dir.join(MIGRATED_FILE))?;
+            }
             return Ok(Self {
                 local,
                 cluster: None,
@@ -83,6 +96,47 @@ impl Accounts {
             local: Backend::open(&Location::Directory(dir.join("account-cache"))).await?,
             cluster: Some((location, OnceCell::new_with(connection))),
         })
+    }
+
+    /// Copies the accounts that the region created without a cluster to the cluster, unless that is
+    /// done. It overwrites nothing, so an interrupted migration is repeated at the next start.
+    pub(crate) async fn migrate(&self, dir: &Path, game: &Game) -> Result<(), StartError> {
+        let (source, marker) = (dir.join(LOCAL_DIR), dir.join(MIGRATED_FILE));
+        let Some((location, connection)) = &self.cluster else {
+            return Ok(());
+        };
+        if !source.exists() || marker.exists() {
+            return Ok(());
+        }
+        let target = connection
+            .get_or_try_init(|| Backend::open(location))
+            .await?;
+        let source = Backend::open(&Location::Directory(source)).await?;
+        let prefix = person_key("");
+        for (key, found) in source.store.list(&prefix).await? {
+            let folded = String::from_utf8_lossy(&key[prefix.len()..]);
+            let Some(person) = source.people.find(&folded).await? else {
+                continue;
+            };
+            let name = person.name;
+            // A shared account opens the character that holds its name, wherever that was created.
+            if game.is_name_held_elsewhere(&name) {
+                tracing::warn!(
+                    "the account of {name} is not migrated: a player of another region has this name"
+                );
+                continue;
+            }
+            let put = target.store.put_if(&key, &found.value, Expected::Absent);
+            if put.await?.is_ok() {
+                self.cache(&key, Some(&found.value)).await?;
+            } else {
+                tracing::warn!(
+                    "the cluster already has an account for {name}: its password applies"
+                );
+            }
+        }
+        source.store.close().await?;
+        Ok(files::replace(&marker, b"")?)
     }
 
     pub(crate) const fn are_shared(&self) -> bool {
@@ -136,7 +190,7 @@ impl Accounts {
             return Ok(&self.local);
         };
         let folded = ::accounts::name::fold(name).map_err(|error| refusal(error.into()))?;
-        let key = format!("accounts/{KIND}/person/{folded}").into_bytes();
+        let key = person_key(&folded);
         let read = async {
             let cluster = connection
                 .get_or_try_init(|| Backend::open(location))
@@ -171,6 +225,10 @@ impl Accounts {
             None => store.delete(key).await.map(drop),
         }
     }
+}
+
+fn person_key(folded: &str) -> Vec<u8> {
+    format!("accounts/{KIND}/person/{folded}").into_bytes()
 }
 
 /// Logs the cause, which may name addresses, and gives players the short version.

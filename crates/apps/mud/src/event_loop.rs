@@ -83,6 +83,10 @@ impl EventLoop {
         })
     }
 
+    pub(crate) const fn game(&self) -> &Game {
+        &self.game
+    }
+
     /// Returns the current time, kept monotonic.
     fn tick(&mut self) -> Instant {
         self.now = self.now.max(wall());

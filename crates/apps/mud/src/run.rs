@@ -61,9 +61,13 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         outbox.put(&News::Ready(geo.address().to_string()));
         let event_loop =
             EventLoop::new(game, store, Arc::clone(&accounts), (inbox, outbox)).await?;
-        let played = event_loop.run().await;
+        let migrated = accounts.migrate(&dir, event_loop.game()).await;
+        let played = match migrated {
+            Ok(()) => event_loop.run().await.map_err(StartError::from),
+            Err(error) => Err(error),
+        };
         geo.stop().await;
         accounts.close().await?;
-        Ok(played?)
+        played
     })
 }

@@ -203,6 +203,36 @@ fn known_players_sign_in_and_the_game_restarts_while_the_accounts_are_unreachabl
     Dialog::play(kontiki(), &game).sign_up("cid");
 }
 
+#[test]
+fn local_accounts_migrate_to_a_cluster_and_overwrite_none() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(dir.path(), 1);
+    let (flags, data) = (
+        format!("--accounts={}", cluster.grpc(0)),
+        dir.path().join("game"),
+    );
+    let other = Game::start(kontiki(), &dir.path().join("other"), &flags);
+    Dialog::play(kontiki(), &other).say("bob;yes;secret2;secret2;no", "Exits:");
+    drop(other);
+
+    // The second round migrates an account that was created after the first migration.
+    for names in [&["bob", "ann"][..], &["cid"]] {
+        let game = Game::start(kontiki(), &data, "");
+        for name in names {
+            Dialog::play(kontiki(), &game).sign_up(name);
+        }
+        drop(game);
+        let game = Game::start(kontiki(), &data, &flags);
+        for name in names {
+            let password = if *name == "bob" { "secret2" } else { "secret1" };
+            Dialog::play(kontiki(), &game).say(&format!("{name};{password}"), "Exits:");
+        }
+    }
+    // A completed migration does not need the cluster again.
+    cluster.kill_node(0);
+    Game::start(kontiki(), &data, &flags);
+}
+
 /// A network namespace, held open by a `cat` process.
 struct Host(Dialog);
 

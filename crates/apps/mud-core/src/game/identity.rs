@@ -26,6 +26,13 @@ impl Game {
         self.topology.has_local_accounts = true;
     }
 
+    /// Whether a name belongs to a character that another region created.
+    #[must_use]
+    pub fn is_name_held_elsewhere(&self, name: &str) -> bool {
+        self.registered(name)
+            .is_some_and(|who| self.has_other_home(&who))
+    }
+
     /// The id for a character created now.
     pub(super) fn new_character_id(&self, name: &str) -> String {
         if self.topology.joins || !self.regions.is_empty() {
@@ -87,8 +94,12 @@ impl Game {
 
     /// Whether the account of a character is known to be in another region.
     pub(super) fn is_foreign(&self, who: &str) -> bool {
+        self.topology.has_local_accounts && self.has_other_home(who)
+    }
+
+    fn has_other_home(&self, who: &str) -> bool {
         let home = self.character(who).map_or("", |it| &it.home);
-        self.topology.has_local_accounts && !home.is_empty() && home != self.region
+        !home.is_empty() && home != self.region
     }
 
     /// What other players type to address a character.

@@ -23,6 +23,9 @@ const TRIES: u8 = 3;
 const ELSEWHERE: &str =
     "This name belongs to somebody whose account is in another region. Connect there.";
 
+const ACCOUNT_LOST: &str =
+    "The server has lost the account of this character. Ask its operator to restore it.";
+
 /// The step of the sign-in dialog that a connection is at.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) enum Stage {
@@ -277,6 +280,13 @@ impl Game {
                     "This name has an account already. If it is yours, type its password.",
                 );
                 self.ask_for(id, Stage::Password(who, 0));
+            }
+            Err(NotSigned::Elsewhere)
+                if self
+                    .character(&who)
+                    .is_some_and(|it| it.home == self.region) =>
+            {
+                self.refuse(id, ACCOUNT_LOST);
             }
             Err(NotSigned::Elsewhere) => self.refuse(id, ELSEWHERE),
             Err(NotSigned::Later(why)) => {

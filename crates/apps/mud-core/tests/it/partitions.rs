@@ -200,3 +200,17 @@ fn a_new_account_does_not_open_a_character_that_appeared_meanwhile() {
     );
     expect(&mut stage, "bob", "look", "Bob@us is here.");
 }
+
+#[test]
+fn a_lost_account_is_not_said_to_be_in_another_region() {
+    let mut stage = partitioned(OLD_GATES, "quit");
+    stage.passwords.clear();
+    for (at, text) in [(0, "has lost the account"), (1, "in another region")] {
+        stage.connect("bob", at);
+        expect(&mut stage, "bob", "bob;secret1", text);
+        assert_eq!(
+            stage.regions[at].game.is_name_held_elsewhere("Bob"),
+            at == 1
+        );
+    }
+}

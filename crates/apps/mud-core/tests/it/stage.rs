@@ -373,7 +373,8 @@ impl Stage {
                 Ok(())
             }
             (Account::SignIn { .. }, Some(stored)) if stored == password => Ok(()),
-            (Account::SignIn { .. }, _) => Err(NotSigned::Wrong),
+            (Account::SignIn { .. }, Some(_)) => Err(NotSigned::Wrong),
+            (Account::SignIn { .. }, None) => Err(NotSigned::Elsewhere),
         }
     }
 
