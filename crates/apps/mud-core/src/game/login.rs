@@ -332,17 +332,13 @@ impl Game {
 
     /// Puts a player into the world, or reattaches them.
     fn enter(&mut self, id: SessionId, who: &str) {
-        let now_ms = self.now_ms();
+        if let Some(ban) = self.ban_of(who) {
+            self.say(id, &bad(&format!("You can't come in for {ban}")));
+            return self.end(id);
+        }
         let Some(person) = self.people.get_mut(who) else {
             return;
         };
-        let standing = &person.standing;
-        if standing.banned_until_ms > now_ms {
-            let left = span(Duration::from_millis(standing.banned_until_ms - now_ms));
-            let text = format!("You can't come in for {left}: {}", standing.why);
-            self.say(id, &bad(&text));
-            return self.end(id);
-        }
         let (old, was_here) = (person.session.replace(id), person.is_here(&self.region));
         let missed = core::mem::take(&mut person.missed);
         person.leaves_at = None;

@@ -46,6 +46,9 @@ impl Game {
             Some(("standing", who)) => {
                 self.people.entry(who.to_owned()).or_default().standing =
                     decode(value).unwrap_or_default();
+                if self.is_open {
+                    self.enforce_ban(who);
+                }
             }
             Some(("password", who)) => {
                 self.people.entry(who.to_owned()).or_default().password_ms =

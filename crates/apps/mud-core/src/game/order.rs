@@ -124,28 +124,42 @@ impl Game {
         let Some((other, minutes, why)) = self.sentence(who, rest, "ban bob 60 cheating") else {
             return;
         };
+        if minutes > 0 && self.is_admin(&other) {
+            return self.tell(who, bad("An administrator cannot be banned."));
+        }
         let (until, by) = (self.now_ms() + minutes * 60_000, self.name_of(who));
         self.set_standing(&other, |standing| {
             standing.banned_until_ms = until;
-            (standing.by, standing.why) = (by, why.clone());
+            (standing.by, standing.why) = (by, why);
         });
         let name = person(&self.name_of(&other));
         if minutes == 0 {
             return self.tell(who, format!("{name} may come in again."));
         }
         let left = span(Duration::from_secs(minutes * 60));
-        if self
-            .people
-            .get(&other)
-            .is_some_and(|it| it.is_here(&self.region))
-        {
-            self.tell(
-                &other,
-                bad(&format!("You have to leave, for {left}: {why}")),
-            );
-            self.leave(&other, "has to leave.");
-        }
+        self.enforce_ban(&other);
         self.tell(who, format!("{name} stays out for {left}."));
+    }
+
+    /// The remaining time and the reason of a player's ban, as text. Administrators are exempt: a
+    /// region with another `--admin` list may have banned one.
+    pub(super) fn ban_of(&self, who: &str) -> Option<String> {
+        let standing = &self.people.get(who)?.standing;
+        let left = Duration::from_millis(standing.banned_until_ms.saturating_sub(self.now_ms()));
+        let is_banned = !left.is_zero() && !self.is_admin(who);
+        is_banned.then(|| format!("{}: {}", span(left), standing.why))
+    }
+
+    /// Disconnects a player who is banned and in this region.
+    pub(super) fn enforce_ban(&mut self, who: &str) {
+        let is_here = self
+            .people
+            .get(who)
+            .is_some_and(|it| it.is_here(&self.region));
+        if is_here && let Some(ban) = self.ban_of(who) {
+            self.tell(who, bad(&format!("You have to leave, for {ban}")));
+            self.leave(who, "has to leave.");
+        }
     }
 
     /// `reports`

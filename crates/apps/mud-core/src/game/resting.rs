@@ -181,6 +181,8 @@ impl Game {
         let Some((subject, who)) = who.and_then(|it| Some((it, self.bearer(it)?))) else {
             return self.resume_login(id);
         };
+        // A ban may have been replicated while the game was restarting.
+        self.enforce_ban(who);
         let is_here =
             |person: &super::Person| person.is_here(&self.region) && person.session.is_none();
         if !self.people.get(who).is_some_and(is_here) {

@@ -214,3 +214,56 @@ fn a_lost_account_is_not_said_to_be_in_another_region() {
         );
     }
 }
+
+#[test]
+fn a_ban_disconnects_a_player_in_another_region_when_it_arrives() {
+    for arrives_during_restart in [false, true] {
+        let mut stage = partitioned(OLD_GATES, "quit");
+        sign_up(&mut stage, "ann");
+        sign_in(&mut stage, "bob", 1);
+        play(&mut stage, "ann", "ban bob 60 spam");
+        assert!(stage.regions[1].game.is_connected("bob"));
+        if arrives_during_restart {
+            let mut records = stage.regions[0].store.clone();
+            records.retain(|key, _| key.contains("standing/"));
+            stage.regions[1].store.extend(records);
+            stage.hand_over(1, true);
+        } else {
+            stage.heal();
+        }
+        assert!(!stage.regions[1].game.is_connected("bob"));
+        assert!(
+            stage.log().contains("for 59 minutes: spam"),
+            "{}",
+            stage.log()
+        );
+    }
+}
+
+#[test]
+fn an_administrator_cannot_be_banned() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    sign_up(&mut stage, "ann");
+    sign_up(&mut stage, "bob");
+    play(&mut stage, "ann", "role bob moderator on;ban bob 0");
+    expect(
+        &mut stage,
+        "bob",
+        "ban ann 5 coup",
+        "An administrator cannot be banned.",
+    );
+
+    // A region with other administrators can store such a ban.
+    play(&mut stage, "ann", "ban bob 5 coup");
+    let mut records = stage.regions[0].store.iter();
+    let (key, (_, ban)) = records
+        .find(|(key, _)| key.contains("standing/bob"))
+        .unwrap();
+    let (key, ban) = (key.replace("bob", "ann"), ban.clone().unwrap());
+    stage.regions[0]
+        .game
+        .on_record(stage.now, &key, Some(ban.as_bytes()), false);
+    play(&mut stage, "ann", "quit");
+    sign_in(&mut stage, "ann", 0);
+    assert!(stage.regions[0].game.is_connected("ann"));
+}
