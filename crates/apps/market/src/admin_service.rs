@@ -111,8 +111,11 @@ impl Office {
     /// Finds an account, and returns whether it has the seller role.
     async fn account(&self, name: &str) -> Result<(Party, bool), Refusal> {
         let person = self.site.visitors.people.find(name).await.map_err(failed)?;
-        let unknown =
-            || Refusal::Unknown(format!("{name:?} in the shop: sellers join first").into());
+        let unknown = || {
+            Refusal::Unknown(
+                format!("account {name:?} in the shop: the seller must sign up first").into(),
+            )
+        };
         let person = person.ok_or_else(unknown)?;
         Ok((party_of(&person), person.has_role(SELLER)))
     }

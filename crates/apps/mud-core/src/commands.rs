@@ -42,7 +42,7 @@ impl Topic {
         (Self::Tasks, "Problems, quests and contests"),
         (Self::You, "You"),
         (Self::Build, "Building"),
-        (Self::Order, "Keeping order"),
+        (Self::Order, "Moderation"),
     ];
 
     /// The role required for its commands, if any.
@@ -436,21 +436,21 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["mute"],
         "mute WHO MINUTES WHY",
-        "Let somebody say nothing for a while; 0 minutes end it.",
+        "Mute a player; 0 minutes lifts the mute.",
         Topic::Order,
         Game::mute,
     ),
     command(
         &["kick"],
         "kick WHO WHY",
-        "Send somebody home. They can come back.",
+        "Disconnect a player, who can sign in again.",
         Topic::Order,
         Game::kick,
     ),
     command(
         &["ban"],
         "ban WHO MINUTES WHY",
-        "Keep somebody out for a while; 0 minutes end it.",
+        "Disconnect and ban a player; 0 minutes lifts the ban.",
         Topic::Order,
         Game::ban,
     ),
@@ -464,21 +464,21 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["role"],
         "role WHO builder|moderator on|off",
-        "Say who may build and who keeps order.",
+        "Grant or revoke a role.",
         Topic::Order,
         Game::role,
     ),
     command(
         &["announce"],
         "announce TEXT",
-        "Tell everybody something.",
+        "Send an announcement to all players.",
         Topic::Order,
         Game::proclaim,
     ),
     command(
         &["restart"],
         "restart",
-        "Begin with a new program or a new world. Everybody stays where they are.",
+        "Restart with the binary and the world file on disk. Players stay connected.",
         Topic::Order,
         Game::restart,
     ),

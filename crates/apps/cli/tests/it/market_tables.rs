@@ -38,7 +38,7 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
         "goods.csv, line 4, column \"Stock\": \"many\" is not a quantity: write a whole number, such as 12",
         "goods.csv, line 5, column \"Price\": \"cheap\" is not a price: write it like 12.50",
         "goods.csv, line 6, column \"Price\": \"0\" is not a price: it must be more than 0",
-        "goods.csv, line 7, column \"Title\": \"Brass lamp\" stands in line 3 already",
+        "goods.csv, line 7, column \"Title\": \"Brass lamp\" is a duplicate of line 3",
     ];
     assert_eq!(lines, expected);
     let exported = run(&["export"]).1;

@@ -179,7 +179,7 @@ fn known_players_sign_in_and_the_game_restarts_while_the_accounts_are_unreachabl
 
     cluster.kill_node(0);
     let old = game.process.children();
-    ann.say("restart", "The game begins anew.");
+    ann.say("restart", "The game is restarting.");
     wait_until("the game is replaced", || game.process.children() != old);
     ann.say("west", "The Bridge");
     // Each attempt waits for the cluster first, so they are started together.
@@ -323,7 +323,7 @@ fn regions_on_two_hosts_share_a_world_and_survive_a_partition() {
 
     us.ip("link set wan down");
     let old = us_game.process.children();
-    bob.say("restart", "The game begins anew.");
+    bob.say("restart", "The game is restarting.");
     wait_until("the game is replaced", || us_game.process.children() != old);
     bob.say("mail ann Greetings from the other side.", "is sent");
     let mut twins =

@@ -76,7 +76,7 @@ pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
                     (Column::Name, Some(&name), names.get(&name))
                 };
                 if let Some((text, first)) = text.zip(first) {
-                    let why = format!("{text:?} stands in {first} already");
+                    let why = format!("{text:?} is a duplicate of {first}");
                     plan.refused
                         .push((row.place(), row.error(Some(column), &why)));
                     continue;

@@ -123,8 +123,8 @@ fn errors_name_the_row_the_column_and_the_cause() {
 
         Red Kite | Others | $10 | 1 | ""
         Caf\u{e9} | Others | $1 | 1 | ""
-        line 3, column "name": "Red Kite" stands in line 2 already
-        line 5, column "name": "Caf\u{e9}" stands in line 4 already
+        line 3, column "name": "Red Kite" is a duplicate of line 2
+        line 5, column "name": "Caf\u{e9}" is a duplicate of line 4
 
         line 2: a new item needs a price
         no price column, so prices stay (--column price=HEADING chooses one)

@@ -462,7 +462,7 @@ fn imports_create_variants_and_categories_and_match_rows_by_sku() {
         5: Tee - Blue | Blue |  | Tops | $15
         6: Cap |  | cap | Hats & caps | $9
 
-        line 4, column "sku": "cap" stands in line 3 already
+        line 4, column "sku": "cap" is a duplicate of line 3
         1: Shirt - S | S | 001 | Tops, etc | $41
         6: Cap |  | CAP | Hats & caps | $8
         line 5, column "sku": no item has the SKU none, and a new item needs a name

@@ -219,7 +219,7 @@ fn to_send(part: &Part, seller: &Party) -> Markup {
                 input name="carrier" placeholder="Carrier" aria-label="Carrier" maxlength="100" size="10" dir="auto";
                 input name="number" placeholder="Tracking number" aria-label="Tracking number" maxlength="100";
                 button.strong name="do" value="sent" { "Mark as shipped" }
-                button name="do" value="cancel" data-confirm="Cancel your part of this order?" { "Cancel this order" }
+                button name="do" value="cancel" data-confirm="Cancel your part of this order?" { "Cancel your part" }
             }
         }
     }

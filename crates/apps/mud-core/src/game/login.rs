@@ -141,8 +141,7 @@ impl Game {
             Stage::Name => self.take_name(id, line),
             Stage::IsNew(name) => match is_yes(line) {
                 Some(true) => {
-                    let text =
-                        format!("Choose a password. It has at least {PASSWORD_MIN} letters.");
+                    let text = format!("Choose a password of at least {PASSWORD_MIN} characters.");
                     self.say(id, &text);
                     self.ask_for(id, Stage::Choose(name));
                 }

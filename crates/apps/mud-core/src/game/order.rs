@@ -247,7 +247,7 @@ impl Game {
         if !self.is_admin(who) {
             return self.tell(who, bad("Only an administrator can do that."));
         }
-        self.tell(who, "The game begins anew.");
+        self.tell(who, "The game is restarting.");
         self.output.restart = self.people.get(who).and_then(|it| it.session);
     }
 }

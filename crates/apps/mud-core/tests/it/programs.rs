@@ -166,6 +166,6 @@ fn only_an_administrator_restarts_the_game() {
         ["Only an administrator can do that."]
     );
     assert_eq!(stage.restart, None);
-    assert_eq!(stage.answer("ann", "restart"), ["The game begins anew."]);
+    assert_eq!(stage.answer("ann", "restart"), ["The game is restarting."]);
     assert_eq!(stage.restart, Some(SessionId(1)));
 }
