@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use clap::builder::ArgPredicate;
 use cli_base::error::Hint;
@@ -96,6 +96,10 @@ pub(crate) struct ServeArgs {
     /// regions
     #[arg(long, value_name = "ADDR,..")]
     accounts: Option<Location>,
+    /// Use TLS to the --accounts cluster: ca.crt in this directory is the trusted CA, tls.crt and
+    /// tls.key the client's identity
+    #[arg(long, requires = "accounts", value_name = "DIR")]
+    accounts_tls_dir: Option<PathBuf>,
     /// Enable TLS on --web, --telnet-tls and --http-listen, with ca.crt, tls.crt and tls.key from
     /// this directory
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
@@ -138,12 +142,13 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let mut restart = signal(SignalKind::user_defined2()).context("cannot watch for signals")?;
     let (as_game, world, http) = (args.as_game, args.world.clone(), args.http.clone());
+    let accounts_tls_dir = args.accounts_tls_dir.clone();
     let options = options(args).await?;
     if as_game {
         return play(options).await;
     }
     let http = http.bind(tls_reach(&options), options.tls.clone())?;
-    let home = Home::Program(game(world)?);
+    let home = Home::Program(game(world, accounts_tls_dir)?);
     let data_dir = options.data_dir.clone().unwrap_or_default();
     let advertised = options.geo_advertise.clone();
     let server = match Server::start(options, home).await {
@@ -217,6 +222,9 @@ async fn options(args: ServeArgs) -> Result<Options> {
         let tls = args.tls_dir.as_deref();
         let tls = tls.map(|dir| Tls::open_server(dir, Demand::Always));
         options.tls = tls.transpose()?;
+        if let Some(dir) = &args.accounts_tls_dir {
+            Tls::open(dir, Demand::Always).context("cannot use --accounts-tls-dir")?;
+        }
     }
     options.region = args.region;
     options.telnet = enabled(args.telnet);
@@ -234,7 +242,7 @@ async fn options(args: ServeArgs) -> Result<Options> {
 }
 
 /// Builds the child's command: the binary then on disk, with the same settings.
-fn game(world: Option<PathBuf>) -> Result<mud::MakeCommand> {
+fn game(world: Option<PathBuf>, accounts_tls_dir: Option<PathBuf>) -> Result<mud::MakeCommand> {
     // Resolved now: once the file is replaced, the running binary's path changes.
     let program = env::current_exe().context("cannot find the running binary")?;
     let words = &cli_base::settings::words()?[1..];
@@ -242,6 +250,10 @@ fn game(world: Option<PathBuf>) -> Result<mud::MakeCommand> {
         check(&program, world.as_deref()).map_err(|error| format!("{error:#}"))?;
         let mut command = Command::new(&program);
         command.args(words).arg("--as-game");
+        // The store's client reads this variable. The child has no listeners that would.
+        if let Some(dir) = &accounts_tls_dir {
+            command.env("KONTIKI_TLS_DIR", dir);
+        }
         Ok(command)
     }))
 }
@@ -270,6 +282,12 @@ fn start_error(error: StartError) -> anyhow::Error {
         StartError::World(geo::StartError::Listen(error @ listen::Error::Open { .. })) => {
             let hint = "add --geo-tls-dir for mTLS between regions, or --insecure-listen on a trusted network";
             Hint::new(error.to_string(), hint).into()
+        }
+        // The client library advises --tls-dir, which here is for players.
+        StartError::Accounts(error) if error.to_string().contains("--tls-dir") => {
+            let message = error.to_string().replace(", KONTIKI_TLS_DIR", "");
+            anyhow!(message.replace("--tls-dir", "--accounts-tls-dir"))
+                .context("cannot open the account store")
         }
         StartError::Listen(error) | StartError::World(geo::StartError::Listen(error)) => {
             error.into()

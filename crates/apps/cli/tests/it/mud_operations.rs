@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use crate::chromium::Chromium;
 use crate::cluster::{Cluster, Process, free_ports, kontiki, run, wait_until};
 use crate::market;
+use crate::tls::{Certificates, flag, said};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -231,6 +232,28 @@ fn local_accounts_migrate_to_a_cluster_and_overwrite_none() {
     // A completed migration does not need the cluster again.
     cluster.kill_node(0);
     Game::start(kontiki(), &data, &flags);
+}
+
+#[test]
+fn the_accounts_cluster_has_its_own_certificates() {
+    let dir = tempfile::tempdir().unwrap();
+    let certificates = Certificates::new(dir.path(), "ours");
+    let cluster = Cluster::start_with(dir.path(), 1, &[&flag(&certificates.node("node"))]);
+    let (accounts, data) = (
+        format!("--accounts={}", cluster.grpc(0)),
+        dir.path().join("game"),
+    );
+    let words = words(&format!(
+        "mud serve --telnet=off --web=off {accounts} --data-dir"
+    ));
+    let refusal = said(&kontiki().args(words).arg(&data).output().unwrap());
+    assert!(refusal.contains("--accounts-tls-dir"), "{refusal}");
+
+    let authority = certificates.authority();
+    let flags = format!("{accounts} --accounts-tls-dir={}", authority.display());
+    let game = Game::start(kontiki(), &data, &flags);
+    assert!(game.web.starts_with("http://"), "{}", game.web);
+    Dialog::play(kontiki(), &game).sign_up("ann");
 }
 
 /// A network namespace, held open by a `cat` process.
