@@ -2,8 +2,9 @@
 //! restarted while players stay connected.
 
 use std::env;
+use std::fs::{File, TryLockError};
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, IntoRawFd as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -20,12 +21,17 @@ use listen::{Demand, Reach, Tls};
 use mud::{Home, Options, Server, StartError};
 use mud_core::World;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep};
 
 /// The name of this module in log lines and in `--log-level` filters.
 const LOG_TARGET: &str = "kontiki::mud::serve";
 
 /// Players wait during a restart, so an unreachable --geo address must not hold it up.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a child waits for the previous one to exit, and the pause between its checks.
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(15);
+const PREDECESSOR_PAUSE: Duration = Duration::from_millis(50);
 
 /// Run a multiplayer text game for telnet clients and browsers.
 ///
@@ -269,10 +275,31 @@ fn check(program: &Path, world: Option<&Path>) -> Result<()> {
 /// Runs the child. It ignores terminal signals: the parent tells it when to stop.
 async fn play(options: Options) -> Result<ExitCode> {
     let link = std::io::stdin().as_fd().try_clone_to_owned()?;
+    if let Some(dir) = &options.data_dir {
+        await_predecessor(dir).await?;
+    }
     mud::run(options, UnixStream::from(link))
         .await
         .map_err(start_error)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Locks the data directory until this process exits. The child of a killed server still saves the
+/// game, and holds the lock meanwhile. After the timeout, the stores report that they are in use.
+async fn await_predecessor(dir: &Path) -> Result<()> {
+    let lock = File::open(dir).with_context(|| format!("cannot open {}", dir.display()))?;
+    let is_held = || matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
+    if is_held() {
+        let dir = dir.display();
+        tracing::warn!(target: LOG_TARGET, "waiting for another game process to release {dir}");
+        let deadline = Instant::now() + PREDECESSOR_TIMEOUT;
+        while is_held() && Instant::now() < deadline {
+            sleep(PREDECESSOR_PAUSE).await;
+        }
+    }
+    // Never closed, so that it outlives the stores' own locks and the ports.
+    let _descriptor = lock.into_raw_fd();
+    Ok(())
 }
 
 /// Unwraps a listener's error, whose hint a transparent wrapper would hide.

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_process};
 
 use crate::chromium::Chromium;
 use crate::cluster::{Cluster, Process, free_ports, kontiki, run, wait_until};
@@ -254,6 +254,33 @@ fn the_accounts_cluster_has_its_own_certificates() {
     let game = Game::start(kontiki(), &data, &flags);
     assert!(game.web.starts_with("http://"), "{}", game.web);
     Dialog::play(kontiki(), &game).sign_up("ann");
+}
+
+#[test]
+fn a_server_waits_for_the_child_of_a_killed_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, log) = (dir.path().join("game"), dir.path().join("log"));
+    let mut words = words("mud serve --telnet=off --web=off --data-dir");
+    words.push(data.display().to_string());
+    let mut killed = Process::start(&words, &log);
+    killed.wait_for_line("ready").unwrap();
+    let child = killed.children()[0];
+    kill_process(child, Signal::STOP).unwrap();
+    killed.signal(Signal::KILL);
+    killed.wait();
+
+    let mut process = Process::start(&words, &log);
+    wait_until("the server waits or fails", || {
+        process.has_ended()
+            || fs::read_to_string(&log)
+                .unwrap()
+                .contains("waiting for another")
+    });
+    kill_process(child, Signal::CONT).unwrap();
+    let ready = process.wait_for_line("ready");
+    assert!(ready.is_some(), "{}", fs::read_to_string(&log).unwrap());
+    process.signal(Signal::INT);
+    process.wait();
 }
 
 /// A network namespace, held open by a `cat` process.
