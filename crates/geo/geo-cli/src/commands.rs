@@ -438,10 +438,19 @@ pub(super) async fn forget(args: ForgetArgs) -> Result<ExitCode> {
     let request = pb::ForgetRequest {
         region: args.region.clone(),
     };
-    let response = args.at.stub()?.forget(request).await;
+    let mut stub = args.at.stub()?;
+    let response = stub.forget(request).await;
     if args.at.answer(response)?.into_inner().found {
         return Ok(ExitCode::SUCCESS);
     }
-    eprintln!("there is no region {:?}", args.region);
+    let status = stub.status(pb::StatusRequest {}).await;
+    if status.is_ok_and(|status| status.get_ref().region == args.region) {
+        eprintln!(
+            "region {:?} cannot forget itself: stop it, and send this command to another region",
+            args.region
+        );
+    } else {
+        eprintln!("there is no region {:?}", args.region);
+    }
     Ok(ExitCode::from(NO))
 }

@@ -139,6 +139,12 @@ impl At {
     /// Returns the response, or its error with a hint.
     fn answer<T>(&self, outcome: Result<T, tonic::Status>) -> Result<T> {
         outcome.map_err(|status| {
+            // A port that lacks the service sends only a code.
+            let cause = match (status.message(), status.code()) {
+                ("", Code::Unimplemented) => "this port does not serve the request",
+                ("", code) => code.description(),
+                (message, _) => message,
+            };
             let hint = match status.code() {
                 // Only transport errors have a source; the region's own errors are already
                 // actionable.
@@ -153,9 +159,9 @@ impl At {
                     "pass --user; the password is in KONTIKI_PASSWORD, or prompted for"
                 }
                 Code::Aborted => "check the outcome before retrying, or retry with the same --idempotency-key",
-                _ => return anyhow::anyhow!("{}", status.message().to_owned()),
+                _ => return anyhow::anyhow!("{cause}"),
             };
-            let message = format!("{}: {}", self.address, status.message());
+            let message = format!("{}: {cause}", self.address);
             Hint::new(message, hint).into()
         })
     }

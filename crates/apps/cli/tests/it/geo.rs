@@ -238,6 +238,23 @@ fn monitoring_shows_loading_and_a_lost_region_until_it_is_forgotten() {
 }
 
 #[test]
+fn a_command_for_the_wrong_port_or_region_names_the_mistake() {
+    let (root, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let eu = Region::start(root.path(), "eu", "eu", port, &[]);
+    let text = said(&run(&[
+        "geo",
+        "get",
+        "k",
+        &format!("--at=localhost:{port}"),
+    ]));
+    assert!(text.contains("does not serve the request"), "{text}");
+    for (region, why) in [("eu", "cannot forget itself"), ("us", "there is no region")] {
+        let (code, text) = eu.ask(&["forget", region]);
+        assert!(code == 1 && text.contains(why), "{code}: {text}");
+    }
+}
+
+#[test]
 fn a_store_migrates_to_mtls_one_region_at_a_time() {
     let (root, port) = (tempfile::tempdir().unwrap(), free_ports(9));
     let certificates = Certificates::new(root.path(), "ours");
