@@ -33,7 +33,11 @@ const DIGITS: &[(&[u8; 3], usize)] = &[
     (b"XOF", 0),
 ];
 
-/// Currency symbols.
+/// The symbols and abbreviations that an amount may have: one `CODE symbol ..` per line. No minor
+/// unit is listed, because `50 ct` would be read as 50 whole units.
+const SYMBOLS: &str = include_str!("currency_symbols.txt");
+
+/// The symbols with which amounts are shown.
 const SIGNS: &[(&[u8; 3], &str)] = &[
     (b"EUR", "\u{20ac}"),
     (b"GBP", "\u{a3}"),
@@ -53,29 +57,31 @@ impl Currency {
         known.map_or(2, |(_, digits)| *digits)
     }
 
-    /// Whether the prefix and suffix of an amount can denote this currency.
+    /// Whether the prefix and suffix of an amount denote this currency.
     fn may_be_called(self, before: &str, behind: &str) -> bool {
-        let sign = SIGNS.iter().find(|(code, _)| **code == self.0);
-        let is_other_sign = |name: &str| {
-            let mut signs = SIGNS.iter().filter(|(code, _)| **code != self.0);
-            // Many countries have dollars.
-            signs.any(|(_, it)| name.contains(it) && (sign.is_some() || *it != "$"))
-        };
-        let is_name = |name: &str| {
-            let is_code = name.len() == 3 && name.bytes().all(|it| it.is_ascii_uppercase());
-            let has_figures =
-                name.contains(|c: char| c.is_ascii_punctuation() && !matches!(c, '$' | '.'));
-            !has_figures
-                && !name.starts_with('.')
-                && name.chars().count() <= 3
-                && !is_other_sign(name)
-                && (!is_code || name == self.code())
-        };
-        match (before, behind) {
-            ("", name) | (name, "") => is_name(name),
-            // "$12 USD"
-            (before, behind) => behind == self.code() && is_name(before),
-        }
+        // The point of `Rs.99` ends an abbreviation, but that of `$.99` is a decimal point.
+        let has_decimal_point = before.strip_suffix('.').is_some_and(|name| {
+            name.eq_ignore_ascii_case(self.code())
+                || !name.ends_with(|c: char| c.is_alphabetic() || c == '/')
+        });
+        // `K5` is an amount in kwacha, but `5k` may mean 5,000.
+        let is_multiplier = matches!(behind, "k" | "K" | "m" | "M");
+        let is_name = |name: &str| name.is_empty() || self.is_called(name);
+        !has_decimal_point && !is_multiplier && is_name(before) && is_name(behind)
+    }
+
+    /// Whether a name is the code or a symbol. A symbol may be qualified: `US$`, `$ US`, `USD $`.
+    fn is_called(self, name: &str) -> bool {
+        let folded = |text: &str| text.to_lowercase().replace(['.', ' '], "");
+        let (name, code) = (folded(name), folded(self.code()));
+        let line = SYMBOLS.lines().find_map(|it| it.strip_prefix(self.code()));
+        let mut symbols = line.unwrap_or_default().split_whitespace().map(folded);
+        let is_qualifier = |rest: &str| ["", &code[..2], &code[..]].contains(&rest);
+        name == code
+            || symbols.any(|symbol| {
+                let rests = [name.strip_prefix(&symbol), name.strip_suffix(&symbol)];
+                rests.into_iter().flatten().any(is_qualifier)
+            })
     }
 
     /// The three-letter code.
@@ -157,8 +163,9 @@ impl Money {
     pub fn parse(text: &str, currency: Currency) -> Result<Self, Refusal> {
         let refuse = |why: &str| Refusal::invalid(format!("{text:?} is not a price: {why}"));
         let like = "write it like 12.50";
-        // Normalize full-width digits and all kinds of spaces.
-        let plain: String = text.nfkc().collect();
+        // Normalize full-width digits and all kinds of spaces, and drop directional marks.
+        let is_mark = |c: &char| matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}');
+        let plain: String = text.nfkc().filter(|c| !is_mark(c)).collect();
         let is_digit = |c: char| c.is_ascii_digit();
         let (Some(begin), Some(end)) = (plain.find(is_digit), plain.rfind(is_digit)) else {
             return Err(refuse(like));
@@ -188,15 +195,16 @@ impl Money {
             && (1..3).contains(&digits)
             && part.len() == 3
             && whole.bytes().all(|it| it.is_ascii_digit())
+            && !is_zero(whole)
         {
             let why = format!("it could mean about {whole} or {whole}{part}: {like}");
             return Err(refuse(&why));
         }
         // The last point or comma is the decimal separator, unless exactly three digits follow and
-        // the currency has fewer decimals: then it groups thousands.
+        // the currency has fewer decimals: then it groups thousands, except in `0,125`.
         let cut = bare.rfind(['.', ',']).filter(|&at| {
             let behind = bare.len() - at - 1;
-            behind <= digits || behind != 3
+            behind <= digits || behind != 3 || is_zero(&bare[..at])
         });
         let (whole, part) = cut.map_or((bare, ""), |at| (&bare[..at], &bare[at + 1..]));
         if part.len() > digits {
@@ -218,12 +226,21 @@ impl Money {
     }
 }
 
+/// Whether the digits before a separator are all zeros. Such a separator cannot group thousands.
+pub(crate) fn is_zero(digits: &str) -> bool {
+    digits.bytes().all(|it| it == b'0')
+}
+
 /// Whether an integer's separators group its digits validly: by thousands, or the Indian way.
 fn is_grouped(whole: &str) -> bool {
     let mut marks = whole.chars().filter(|c| !c.is_ascii_digit());
     if let Some(first) = marks.next()
         && marks.any(|mark| mark != first)
     {
+        return false;
+    }
+    let first = whole.split_once(|c: char| !c.is_ascii_digit());
+    if first.is_some_and(|(first, _)| is_zero(first)) {
         return false;
     }
     let mut groups = whole.rsplit(|c: char| !c.is_ascii_digit()).map(str::len);
@@ -336,6 +353,57 @@ mod tests {
         ] {
             let error = Money::parse(text, currency).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn zero_is_not_a_thousands_group() {
+        for (text, code, why) in [
+            ("0,125", "EUR", "EUR has 2 decimal places"),
+            ("0.125", "EUR", "EUR has 2 decimal places"),
+            ("0 125", "EUR", "write it like 12.50"),
+            ("0.500", "JPY", "JPY has 0 decimal places"),
+        ] {
+            let error = Money::parse(text, code.parse().unwrap()).unwrap_err();
+            assert!(error.to_string().contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_the_code_and_the_symbols_of_the_currency_are_accepted() {
+        let parse = |text: &str, code: &str| Money::parse(text, code.parse().unwrap());
+        for (code, texts) in [
+            ("EUR", "12 eur|12\u{20ac}|EUR 12,-|12 Euro|\u{200f}12"),
+            ("USD", "12 usd|12 $US|USD $12"),
+            ("JPY", "12\u{5186}|\u{ffe5}12|JP\u{a5}12"),
+            ("INR", "Rs.12|\u{20a8} 12"),
+            ("RUB", "12 \u{440}\u{443}\u{431}.|12 \u{20bd}"),
+            ("BRL", "R$ 12,00"),
+            ("PEN", "S/.12"),
+            ("ZMW", "K12"),
+            ("XTS", "12 xts"),
+        ] {
+            for text in texts.split('|') {
+                assert_eq!(parse(text, code), Ok(parse("12", code).unwrap()), "{text}");
+            }
+        }
+        for (code, texts) in [
+            ("EUR", "99\u{a2}|50 ct|12 z\u{142}|1200\u{5186}|12 usd|5k"),
+            ("USD", "$.99|USD.99|99c|C$12|R$12|\u{20ac}12 USD"),
+            ("GBP", "50p"),
+            ("PLN", "$12|50 gr"),
+            ("ZMW", "5k"),
+        ] {
+            for text in texts.split('|') {
+                let error = parse(text, code).unwrap_err().to_string();
+                assert!(error.ends_with(&format!("prices are in {code}")), "{error}");
+            }
+        }
+        for symbol in SYMBOLS.split_whitespace() {
+            assert!(
+                symbol.nfkc().eq(symbol.chars()),
+                "{symbol} is not normalized"
+            );
         }
     }
 

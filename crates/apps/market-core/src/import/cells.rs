@@ -3,6 +3,7 @@
 use html_escape::decode_html_entities;
 
 use crate::goods::Category;
+use crate::money::is_zero;
 
 /// Parses a stock count. Spreadsheets add a zero fraction or thousands separators.
 pub(super) fn quantity(text: &str) -> Result<i64, String> {
@@ -31,6 +32,8 @@ pub(super) fn quantity(text: &str) -> Result<i64, String> {
         }
         [] => first.to_owned(),
         [zeros] if zeros.len() < 3 && zeros.bytes().all(|it| it == b'0') => first.to_owned(),
+        // "0,250" and "1234,500" are fractions.
+        _ if is_zero(first) || first.len() > 3 => return Err(refuse()),
         _ if rest.iter().all(|group| group.len() == 3) => first.to_owned() + &rest.concat(),
         _ => return Err(refuse()),
     };
@@ -153,6 +156,8 @@ mod tests {
             ("", "there is no quantity"),
             ("many", "\"many\" is not a quantity"),
             ("-1", "\"-1\" is not"),
+            ("0,250", "is not a quantity"),
+            ("1234.500", "is not a quantity"),
             ("1.5", "\"1.5\" is not"),
             ("1.2E+05", "a spreadsheet has shortened \"1.2E+05\""),
             ("1.000", "could mean 1 or 1000"),
