@@ -60,6 +60,25 @@ pub(super) fn price(text: &str) -> String {
     format!("{zero}{text}")
 }
 
+/// The days that a date can mean, as `2026-01-31`: two for `01/02/2026`, and none if it is not a
+/// date. A time of day is ignored, because the file does not name its zone.
+pub(super) fn days(text: &str) -> Vec<String> {
+    let date = text.split([' ', 'T', ',']).next().unwrap_or_default();
+    let readings = match date.split(['-', '/', '.']).collect::<Vec<_>>()[..] {
+        [year, month, day] if year.len() == 4 => vec![[year, month, day]],
+        [day, month, year] if date.contains('.') => vec![[year, month, day]],
+        [one, other, year] => vec![[year, one, other], [year, other, one]],
+        _ => Vec::new(),
+    };
+    let iso = |parts: [&str; 3]| {
+        let [year, month, day] = parts.map(|it| it.parse::<u16>().ok());
+        let (year, month, day) = (year?, month?, day?);
+        let is_valid = parts[0].len() == 4 && (1..=12).contains(&month) && (1..=31).contains(&day);
+        is_valid.then(|| format!("{year:04}-{month:02}-{day:02}"))
+    };
+    readings.into_iter().filter_map(iso).collect()
+}
+
 /// Finds the category of a name, or of a path such as `Clothing > Hats` by its root.
 pub(super) fn category(text: &str) -> Option<Category> {
     let root = text.split(['>', ',']).next().unwrap_or_default().trim();

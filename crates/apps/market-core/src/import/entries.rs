@@ -1,5 +1,6 @@
 //! Turns rows into entries: resolves variants, skips what is not on sale, and collects notes.
 
+use core::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::columns::Column;
@@ -399,14 +400,37 @@ impl Reader<'_> {
         (None, known)
     }
 
+    /// Whether today is within the sale's dates. An unclear date is refused if it decides that.
+    fn is_on_sale(&self) -> Result<bool, RowError> {
+        let now = self.options.now.to_string();
+        let admits_today = |column: Column, excluded: Ordering| {
+            let Some(text) = self.row.get(column) else {
+                return Ok(true);
+            };
+            let days = cells::days(text);
+            let admits = days.iter().map(|day| day[..].cmp(&now[..10]) != excluded);
+            let why = match admits.collect::<Vec<_>>()[..] {
+                [] => "is not a date",
+                [one, other] if one != other => "could have the day or the month first",
+                [admits, ..] => return Ok(admits),
+            };
+            Err((
+                Some(column),
+                format!("{text:?} {why}: write it like 2026-01-31"),
+            ))
+        };
+        let start = admits_today(Column::SaleStart, Ordering::Greater);
+        match (start, admits_today(Column::SaleEnd, Ordering::Less)) {
+            (Ok(false), _) | (_, Ok(false)) => Ok(false),
+            (start, end) => start.and(end),
+        }
+    }
+
     fn price(&self, notes: &mut Notes) -> Result<Option<String>, RowError> {
         let row = self.row;
-        let now = self.options.now.to_string();
-        // ISO dates compare as text. The time of day is in a zone that the file does not name.
-        let day = |column| row.get(column).and_then(|date| date.get(..10));
-        let is_on_sale = day(Column::SaleStart).is_none_or(|start| start <= &now[..10])
-            && day(Column::SaleEnd).is_none_or(|end| &now[..10] <= end);
-        if let Some(price) = row.get(Column::SalePrice).filter(|_| is_on_sale) {
+        if let Some(price) = row.get(Column::SalePrice)
+            && self.is_on_sale()?
+        {
             notes.add(NOTE_SALE, row.name());
             return Ok(Some(cells::price(price)));
         }

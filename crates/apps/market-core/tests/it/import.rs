@@ -235,6 +235,43 @@ fn woocommerce_sales_variations_and_uncounted_stock() {
 }
 
 #[test]
+fn sale_dates_are_compared_as_dates() {
+    for (dates, expected) in [
+        ("01/01/2020,31/01/2020", "$100"),
+        ("1/1/2020,2/2/2020", "$100"),
+        ("01.06.2030,30.06.2030", "$100"),
+        ("1.12.2025,1.2.2026", "$50"),
+        ("12/01/2025 0:00,01/31/2026 23:59", "$50"),
+        ("2025-12-19T08:00:00,2025/12/19", "$50"),
+        ("soon,2025-12-18", "$100"),
+        (
+            ",next week",
+            "\"sale-end\": \"next week\" is not a date: write it like",
+        ),
+        (",31/01/20", "is not a date"),
+        ("2025-13-01,", "is not a date"),
+    ] {
+        let table = format!("name,price,sale-price,sale-start,sale-end\nLamp,100,50,{dates}");
+        let text = import(&[&table]);
+        assert!(text.contains(expected), "{dates}: {text}");
+    }
+    let options = Options {
+        // 2025-06-15
+        now: Moment::from_millis(1_750_000_000_000),
+        ..Options::default()
+    };
+    let plan = plan(
+        "name,price,sale-price,sale-end\nLamp,100,50,01/12/2025",
+        &options,
+    )
+    .unwrap();
+    assert!(
+        describe(&plan).contains("the day or the month first"),
+        "{plan:?}"
+    );
+}
+
+#[test]
 fn columns_can_be_mapped() {
     let text = "ID,Tipo,Nome,Publicado,Descri\u{e7}\u{e3}o,Estoque,Prec\u{327}o\n\
                 1,simple,Caneca,1,De barro.\\nAzul.,4,\"12,50\"\n2,simple,Jarra,-1,,1,3";
