@@ -112,11 +112,21 @@ impl Layout {
 
 /// Parses a table in either format.
 pub(super) fn read(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
-    if text.trim_start().starts_with(['[', '{']) {
+    if is_json(text) {
         return read_json(text, mappings);
     }
     // Excel for Mac ends lines with a lone CR.
     read_csv(&text.replace("\r\n", "\n").replace('\r', "\n"), mappings)
+}
+
+/// Whether a text is meant as JSON, valid or not. A CSV title such as `[Export 2026]` is not.
+fn is_json(text: &str) -> bool {
+    let text = text.trim_start();
+    let Some(rest) = text.strip_prefix('[') else {
+        return text.starts_with('{');
+    };
+    rest.trim_start().starts_with(['{', '[', ']', '"'])
+        || serde_json::from_str::<Value>(text).is_ok()
 }
 
 /// Splits CSV text that starts at line `first` into records, each with its starting line. Quoted

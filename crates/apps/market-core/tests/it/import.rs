@@ -71,6 +71,8 @@ fn spreadsheet_layouts_give_the_same_item() {
         "PRODUCT_NAME\tstock\tprice\nLamp\t2\t1.299,50",
         "Stock\r\n# of today\r\nname|price|quantity\r\nLamp|1299.5|2\r\n",
         "Stock\rname|price|quantity\rLamp|1299.5|2\r",
+        "[Export 2026]\nname;price;quantity\nLamp;1299,5;2",
+        "[2026]\nname;price;quantity\nLamp;1299,5;2",
         "sep=;\nname;price;quantity\nLamp;1299,5;2;\n",
         "Product,Cost,Retail Price,Qty\nLamp,2.10,\"1,299.50\",2",
         "Product,Cost,Sale Price,Qty\nLamp,2.10,1299.50,2",
