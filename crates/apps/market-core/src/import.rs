@@ -14,7 +14,7 @@ mod table;
 
 use thiserror::Error;
 
-pub use self::apply::{Applied, Target, apply};
+pub use self::apply::{Applied, Target, apply, apply_checked};
 pub use self::columns::{Column, Mapping};
 pub use self::entries::plan;
 pub use self::table::Row;

@@ -56,7 +56,7 @@ fn failed(error: PeopleError) -> Refusal {
     Refusal::State(error.to_string().into())
 }
 
-/// What an import does if the seller has several items of the row's name.
+/// What an import does if the seller has several items of the row's name, or one with another SKU.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Ambiguity {
     Refuse,
@@ -142,10 +142,9 @@ impl Office {
         let entry = as_entry(asked);
         let mut named = shop.catalogue.named(&seller, &entry.stored_name()).await?;
         let has_sku = entry.sku.as_deref().is_some_and(|sku| !sku.is_empty());
-        if named.is_empty()
-            && !has_sku
-            && shop.catalogue.has_variants(&seller, &entry.stored_name())
-        {
+        let has_variants =
+            named.is_empty() && shop.catalogue.has_variants(&seller, &entry.stored_name());
+        if has_variants && !has_sku {
             let why = format!("{} has variants: name one by its SKU or option", entry.name);
             return Err(Refusal::invalid(why).into());
         }
@@ -159,7 +158,10 @@ impl Office {
             creates_category,
             is_dry_run,
         };
-        let rule = move |draft: &mut Draft<'_>| import::apply(draft, &entry, &target);
+        let rule = move |draft: &mut Draft<'_>| match ambiguity {
+            Ambiguity::Refuse => import::apply_checked(draft, &entry, &target, has_variants),
+            Ambiguity::UpdateNewest => import::apply(draft, &entry, &target),
+        };
         let done = shop.counter.run(rule).await??;
         shop.tell(done.fan);
         Ok(pb::ImportReply {

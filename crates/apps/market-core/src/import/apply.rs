@@ -6,6 +6,7 @@ use crate::draft::{Draft, Halt};
 use crate::edit::{checked_or_sold_out, fields_of};
 use crate::goods::{self, Category, Goods, shelf};
 use crate::listing::{self, Listed, Listing};
+use crate::text::is_same;
 use crate::wish::FanId;
 use crate::{Currency, Party, Refusal, settings};
 
@@ -89,6 +90,41 @@ pub fn apply(
             Ok(Err(fault))
         }
     }
+}
+
+/// As [`apply()`], but refuses an entry whose SKU contradicts its name: the item of that name has
+/// another SKU, or the name is that of a product with variants (`has_variants`) and none has it.
+///
+/// # Errors
+///
+/// Only [`Halt::Missing`].
+pub fn apply_checked(
+    draft: &mut Draft<'_>,
+    entry: &Entry,
+    target: &Target,
+    has_variants: bool,
+) -> Result<Result<Applied, Fault>, Halt> {
+    let named = match target.named[..] {
+        [id] => listing::listed(draft, id)?,
+        _ => None,
+    };
+    Ok(apply(draft, entry, target)?.and_then(|applied| {
+        let (name, sku) = (&entry.name, &applied.listing.sku);
+        let why = match named {
+            Some((_, old)) if !old.sku.is_empty() && !is_same(&old.sku, sku) => format!(
+                "{name} has the SKU {}, not {sku}: give a new item another name, or change the \
+                 SKU on the item's page",
+                old.sku
+            ),
+            _ if has_variants && applied.listing.option.is_empty() => format!(
+                "{name} has variants, and none has the SKU {sku}: correct it, or give a new \
+                 variant an option"
+            ),
+            _ => return Ok(applied),
+        };
+        draft.discard();
+        Err(Fault::invalid(Column::Sku, why))
+    }))
 }
 
 fn attempt(draft: &mut Draft<'_>, entry: &Entry, target: &Target) -> Result<Applied, Stop> {

@@ -5,7 +5,7 @@ use core::fmt::Write as _;
 use market::import::{Report, export, run};
 use market_core::import::export::write;
 use market_core::import::{Options, plan};
-use market_proto::v1::CategoriesRequest;
+use market_proto::v1::{CategoriesRequest, Goods, PutRequest};
 
 use crate::browser::Browser;
 use crate::pages::count_pages;
@@ -81,6 +81,42 @@ async fn a_price_list_changes_only_prices_and_a_dry_run_nothing() {
         assert_eq!(refused, reasons);
         assert_eq!(exported(&market, false).await, expected);
     }
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_sku_neither_replaces_an_item_nor_joins_a_product() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    seller(&market, "ann").await;
+    let text = "name,variant,sku,price,quantity\nMug,,M1,5,50\nShirt,M,007,5,5\nCup,,,1,1";
+    import(&market, text, false).await;
+    let before = exported(&market, false).await;
+    for is_dry_run in [true, false] {
+        let text = "name,sku,price,quantity\nMug,M2,99,1\nShirt,7,6,1";
+        let refused = import(&market, text, is_dry_run).await.refused;
+        assert_eq!(refused.len(), 2, "{refused:?}");
+        assert!(refused[0].1.contains("Mug has the SKU M1, not M2"));
+        assert!(refused[1].1.contains("none has the SKU 7"));
+        assert_eq!(exported(&market, false).await, before);
+    }
+    let report = import(&market, "name,sku,price\nShirt,007,6\nCup,C1,2", false).await;
+    assert_eq!((report.imported.len(), report.refused), (2, Vec::new()));
+    // `Put` replaces all fields, including the SKU.
+    let goods = Some(Goods {
+        sku: "C2".to_owned(),
+        ..report.imported[1].1.goods.clone().unwrap()
+    });
+    let mut office = market::client::office(&market.address).unwrap();
+    assert!(
+        !office
+            .put(PutRequest { goods })
+            .await
+            .unwrap()
+            .get_ref()
+            .is_new
+    );
     market.assert_sound().await;
     market.stop().await;
 }
