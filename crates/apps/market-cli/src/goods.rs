@@ -1,5 +1,6 @@
 //! `kontiki market import`, `export` and `orders`.
 
+use std::error::Error as _;
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use cli_base::error::Hint;
-use market::import::Report;
+use market::import::{Report, is_outage};
 use market::show::plain;
 use market_core::Moment;
 use market_core::import::{Mapping, Options, export, plan};
@@ -100,7 +101,10 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
         count => format!(", {count} skipped"),
     };
     let report = market::import::run(&office, &options.seller, plan, args.dry_run).await;
-    let report = report.map_err(|status| explained(status, &args.office))?;
+    let report = report.map_err(|status| match is_outage(&status) && !args.dry_run {
+        true => interrupted(status, &args.office),
+        false => explained(status, &args.office),
+    })?;
     let mut output = std::io::stdout().lock();
     if args.dry_run {
         writeln!(output, "columns: {}", plain(&columns.join(", ")))?;
@@ -140,6 +144,23 @@ fn preview(output: &mut impl std::io::Write, report: &Report) -> Result<()> {
         )?;
     }
     Ok(())
+}
+
+fn interrupted(status: Status, office: &PlaceArgs) -> anyhow::Error {
+    let cause = if status.source().is_some() {
+        let error = anyhow::Error::from(status);
+        format!(
+            "lost the connection to {}: {}",
+            office.market,
+            error.root_cause()
+        )
+    } else {
+        // The server's text is about one row, and may say that nothing was changed.
+        format!("a row failed ({})", plain(status.message()))
+    };
+    let hint = "it is unknown which rows were imported. Run the same command again when the market \
+                is back: no item is listed twice";
+    Hint::new(format!("the import was interrupted: {cause}"), hint).into()
 }
 
 fn explained(status: Status, office: &PlaceArgs) -> anyhow::Error {

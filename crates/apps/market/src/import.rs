@@ -2,6 +2,7 @@
 //! [`market_core::import`].
 
 use std::collections::HashMap;
+use std::error::Error as _;
 
 use market_core::import::export::Exported;
 use market_core::import::{Entry, Plan, Row};
@@ -28,7 +29,8 @@ pub struct Report {
 ///
 /// # Errors
 ///
-/// When no row can succeed: the seller has no account, or the market is unreachable or too old.
+/// When no row can succeed: the seller has no account, or the market is too old. Also after an
+/// outage (see [`is_outage`]); any of the rows may then have been imported.
 ///
 /// # Panics
 ///
@@ -69,6 +71,7 @@ pub async fn run(
         for (row, reply) in done.expect("requests do not panic, and nothing aborts them") {
             match reply {
                 Ok(reply) => report.imported.push((row, reply.into_inner())),
+                Err(status) if is_outage(&status) => return Err(status),
                 Err(status) if is_fatal(&status) && report.imported.is_empty() => {
                     return Err(status);
                 }
@@ -84,6 +87,17 @@ pub async fn run(
     report.imported.sort_unstable_by_key(|(row, _)| row.place());
     report.refused.sort_unstable();
     Ok(report)
+}
+
+/// Whether the connection, the server or its database failed, as opposed to a refusal of the row.
+#[must_use]
+pub fn is_outage(status: &Status) -> bool {
+    // Only a transport error has a source.
+    status.source().is_some()
+        || matches!(
+            status.code(),
+            Code::Unavailable | Code::Unknown | Code::Cancelled
+        )
 }
 
 /// Groups the variants of each product. They are imported in turn, so that the shop shows them in
@@ -106,7 +120,7 @@ fn products(entries: Vec<(Row, Entry)>) -> Vec<Vec<(Row, Entry)>> {
 fn is_fatal(status: &Status) -> bool {
     matches!(
         status.code(),
-        Code::Unavailable | Code::NotFound | Code::Unimplemented | Code::PermissionDenied
+        Code::NotFound | Code::Unimplemented | Code::PermissionDenied
     )
 }
 

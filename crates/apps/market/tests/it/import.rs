@@ -2,10 +2,12 @@
 
 use core::fmt::Write as _;
 
-use market::import::{Report, export, run};
+use market::import::{Report, export, is_outage, run};
 use market_core::import::export::write;
 use market_core::import::{Options, plan};
 use market_proto::v1::{CategoriesRequest, Goods, PutRequest};
+use tokio::io::{AsyncReadExt as _, copy};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::browser::Browser;
 use crate::pages::count_pages;
@@ -118,5 +120,42 @@ async fn an_unknown_sku_neither_replaces_an_item_nor_joins_a_product() {
             .is_new
     );
     market.assert_sound().await;
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_connection_is_one_error_and_the_import_can_be_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    seller(&market, "ann").await;
+    let mut text = "name,price,quantity\n".to_owned();
+    for number in 0..1_000 {
+        writeln!(text, "Bead {number},1.50,10").unwrap();
+    }
+    // A proxy that fails after some hundred replies.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let office = market::client::office(&listener.local_addr().unwrap().to_string()).unwrap();
+    let (from_server, mut to_server) = TcpStream::connect(&market.address)
+        .await
+        .unwrap()
+        .into_split();
+    let proxy = tokio::spawn(async move {
+        let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
+        let mut replies = from_server.take(30_000);
+        tokio::select! {
+            _ = copy(&mut from_client, &mut to_server) => {}
+            _ = copy(&mut replies, &mut to_client) => {}
+        }
+    });
+    let plan = plan(&text, &Options::default()).unwrap();
+    let status = run(&office, "ann", plan, false)
+        .await
+        .map(drop)
+        .unwrap_err();
+    assert!(is_outage(&status), "{status:?}");
+    proxy.await.unwrap();
+
+    assert_eq!(import(&market, &text, false).await.refused, Vec::new());
+    assert_eq!(exported(&market, false).await.lines().count(), 1_001);
     market.stop().await;
 }
