@@ -1,7 +1,7 @@
 //! The client side of `market import` and `market export`; the rules are in
 //! [`market_core::import`].
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::error::Error as _;
 
 use market_core::import::export::Exported;
@@ -9,12 +9,17 @@ use market_core::import::{Entry, Plan, Row};
 use market_proto::v1::{ImportReply, ImportRequest, ItemsRequest};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use crate::client::{COLUMN, OfficeClient};
 
 /// Products in flight at the same time.
 const IN_FLIGHT_MAX: usize = 256;
+
+const NO_PANIC: &str = "requests do not panic, and nothing aborts them";
+
+/// The rows of one product, each with the server's reply.
+type Replies = Vec<(Row, Result<ImportReply, Status>)>;
 
 /// The result of an import. Both lists are in the order of the table.
 #[derive(Debug, Default)]
@@ -45,44 +50,39 @@ pub async fn run(
         imported: Vec::new(),
         refused: plan.refused,
     };
-    let creates_category = plan.creates_categories;
-    let (mut products, mut calls) = (products(plan.entries).into_iter(), JoinSet::new());
-    loop {
-        while calls.len() < IN_FLIGHT_MAX
-            && let Some(variants) = products.next()
+    let template = ImportRequest {
+        seller: seller.to_owned(),
+        dry_run: is_dry_run,
+        create_category: plan.creates_categories,
+        ..ImportRequest::default()
+    };
+    let (mut calls, mut categories) = (JoinSet::new(), HashSet::new());
+    for variants in products(plan.entries) {
+        let names: Vec<_> = variants
+            .iter()
+            .map(|(_, it)| it.own_category.clone())
+            .collect();
+        let call = import_product(office.clone(), template.clone(), variants);
+        // A product that may add a category is awaited, so that categories keep the table's order.
+        if template.create_category && names.iter().flatten().any(|it| !categories.contains(it)) {
+            let replies = call.await;
+            let imported = names
+                .into_iter()
+                .zip(&replies)
+                .filter(|(_, it)| it.1.is_ok());
+            categories.extend(imported.filter_map(|(name, _)| name));
+            record(&mut report, replies)?;
+            continue;
+        }
+        if calls.len() == IN_FLIGHT_MAX
+            && let Some(done) = calls.join_next().await
         {
-            let (mut office, seller) = (office.clone(), seller.to_owned());
-            calls.spawn(async move {
-                let mut replies = Vec::new();
-                for (row, entry) in variants {
-                    let request = ImportRequest {
-                        dry_run: is_dry_run,
-                        create_category: creates_category,
-                        ..request(&seller, entry)
-                    };
-                    replies.push((row, office.import(request).await));
-                }
-                replies
-            });
+            record(&mut report, done.expect(NO_PANIC))?;
         }
-        let Some(done) = calls.join_next().await else {
-            break;
-        };
-        for (row, reply) in done.expect("requests do not panic, and nothing aborts them") {
-            match reply {
-                Ok(reply) => report.imported.push((row, reply.into_inner())),
-                Err(status) if is_outage(&status) => return Err(status),
-                Err(status) if is_fatal(&status) && report.imported.is_empty() => {
-                    return Err(status);
-                }
-                Err(status) => {
-                    let column = status.metadata().get(COLUMN);
-                    let column = column.and_then(|it| it.to_str().ok()?.parse().ok());
-                    let reason = row.error(column, status.message());
-                    report.refused.push((row.place(), reason));
-                }
-            }
-        }
+        calls.spawn(call);
+    }
+    while let Some(done) = calls.join_next().await {
+        record(&mut report, done.expect(NO_PANIC))?;
     }
     report.imported.sort_unstable_by_key(|(row, _)| row.place());
     report.refused.sort_unstable();
@@ -117,6 +117,37 @@ fn products(entries: Vec<(Row, Entry)>) -> Vec<Vec<(Row, Entry)>> {
     products
 }
 
+async fn import_product(
+    mut office: OfficeClient<Channel>,
+    template: ImportRequest,
+    variants: Vec<(Row, Entry)>,
+) -> Replies {
+    let mut replies = Vec::new();
+    for (row, entry) in variants {
+        let reply = office.import(request(template.clone(), entry)).await;
+        replies.push((row, reply.map(Response::into_inner)));
+    }
+    replies
+}
+
+/// Adds replies to the report, or returns the error that ends the import.
+fn record(report: &mut Report, replies: Replies) -> Result<(), Status> {
+    for (row, reply) in replies {
+        match reply {
+            Ok(reply) => report.imported.push((row, reply)),
+            Err(status) if is_outage(&status) => return Err(status),
+            Err(status) if is_fatal(&status) && report.imported.is_empty() => return Err(status),
+            Err(status) => {
+                let column = status.metadata().get(COLUMN);
+                let column = column.and_then(|it| it.to_str().ok()?.parse().ok());
+                let reason = row.error(column, status.message());
+                report.refused.push((row.place(), reason));
+            }
+        }
+    }
+    Ok(())
+}
+
 fn is_fatal(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -124,10 +155,9 @@ fn is_fatal(status: &Status) -> bool {
     )
 }
 
-fn request(seller: &str, entry: Entry) -> ImportRequest {
+fn request(template: ImportRequest, entry: Entry) -> ImportRequest {
     let built_in = entry.category.map(|it| it.name().to_owned());
     ImportRequest {
-        seller: seller.to_owned(),
         name: entry.name,
         option: entry.option,
         sku: entry.sku,
@@ -137,7 +167,7 @@ fn request(seller: &str, entry: Entry) -> ImportRequest {
         currency: entry.currency,
         quantity: entry.quantity,
         default_quantity: entry.default_quantity,
-        ..ImportRequest::default()
+        ..template
     }
 }
 

@@ -159,3 +159,27 @@ async fn a_lost_connection_is_one_error_and_the_import_can_be_repeated() {
     assert_eq!(exported(&market, false).await.lines().count(), 1_001);
     market.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn created_categories_keep_the_order_of_the_table() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    seller(&market, "ann").await;
+    let mut text = "name,price,quantity,category\nRefused,free,1,Kind 0\n".to_owned();
+    for number in 0..300 {
+        writeln!(text, "Bead {number},1.50,1,Kind {}", number % 30).unwrap();
+    }
+    let options = Options {
+        creates_categories: true,
+        ..Options::default()
+    };
+    let mut office = market::client::office(&market.address).unwrap();
+    let report = run(&office, "ann", plan(&text, &options).unwrap(), false)
+        .await
+        .unwrap();
+    assert_eq!((report.imported.len(), report.refused.len()), (300, 1));
+    let categories = office.categories(CategoriesRequest {}).await.unwrap();
+    let expected: Vec<String> = (0..30).map(|number| format!("Kind {number}")).collect();
+    assert_eq!(categories.into_inner().names[2..32], expected);
+    market.stop().await;
+}
