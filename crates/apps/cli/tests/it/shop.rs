@@ -136,3 +136,39 @@ fn a_variant_is_bought_with_shipping_then_tracked_refunded_and_exported() {
         "{csv}"
     );
 }
+
+#[test]
+fn a_long_price_fits_on_one_line_of_a_card_on_a_phone() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mut browser) = Chromium::start(dir.path()) else {
+        return;
+    };
+    let (market, web) = (free_address(), free_address());
+    let _server = serve(dir.path(), &market, &web);
+    let shop = format!("http://{web}");
+    let tab = join(&mut browser, &shop, "Anna");
+    std::fs::write(
+        dir.path().join("a.csv"),
+        "name,price,quantity\nYacht,1234567.89,1",
+    )
+    .unwrap();
+    let import = ["import", "--market", &market, "--seller", "Anna", "a.csv"];
+    assert!(
+        kontiki(dir.path(), &import)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    let phone =
+        serde_json::json!({"width": 320, "height": 640, "deviceScaleFactor": 1, "mobile": true});
+    browser.send(&tab, "Emulation.setDeviceMetricsOverride", &phone);
+    browser.go(&tab, &format!("{shop}/?q=yacht"));
+    browser.see(&tab, "$1,234,567.89");
+    browser.expect(
+        &tab,
+        "(() => { const text = document.createRange(); \
+         text.selectNodeContents(document.querySelector('.card .price')); \
+         return text.getClientRects().length == 1 })()",
+    );
+}

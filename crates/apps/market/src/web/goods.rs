@@ -159,6 +159,9 @@ fn narrow(asked: &Fields, query: &Query, settings: &Settings, counts: &Counts) -
     }
 }
 
+/// A longer price gets a smaller font, so that it fits on one line of a card on a phone.
+const CARD_PRICE_CHARS_MAX: usize = 9;
+
 /// A grid of products. Each links to the variant with this SKU, or to the first one in stock.
 fn cards(products: &[Product], sku: &str) -> Markup {
     let card = |variants: &Product| {
@@ -167,14 +170,15 @@ fn cards(products: &[Product], sku: &str) -> Markup {
         let target = variants.iter().find(has_sku);
         let target = target.or_else(|| variants.iter().find(|it| it.left > 0));
         let cheapest = variants.iter().min_by_key(|it| it.price.minor)?.price;
+        let price = cheapest.to_string();
         Some(html! {
             li.card {
                 a href=(format_args!("/items/{}", target.unwrap_or(first).item.id)) {
                     (picture(&first.item))
                     h2 dir="auto" { (first.product()) }
-                    p.price {
+                    p.price.long[price.chars().count() > CARD_PRICE_CHARS_MAX] {
                         @if variants.iter().any(|it| it.price != cheapest) { span.quiet { "from " } }
-                        (cheapest.to_string())
+                        (price)
                         @if variants.len() > 1 { " " span.tag { (variants.len()) " options" } }
                     }
                     p { (stars(rating(variants))) (left(variants.iter().map(|it| it.left).sum())) }
