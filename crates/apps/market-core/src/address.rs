@@ -3,6 +3,8 @@
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization as _;
+use unicode_normalization::char::is_combining_mark;
 
 use crate::draft::Entity;
 use crate::key::Key;
@@ -11,6 +13,36 @@ use crate::{Party, Refusal, text};
 
 /// One `CODE Name` per line, sorted by name.
 const COUNTRIES: &str = include_str!("countries.txt");
+
+/// Other common English names. They are accepted, but never shown.
+const ALIASES: &[(&str, &str)] = &[
+    ("AE", "UAE"),
+    ("CD", "Democratic Republic of the Congo"),
+    ("CD", "DR Congo"),
+    ("CG", "Republic of the Congo"),
+    ("CI", "Ivory Coast"),
+    ("CV", "Cabo Verde"),
+    ("CZ", "Czech Republic"),
+    ("GB", "Great Britain"),
+    ("GB", "UK"),
+    ("KR", "Republic of Korea"),
+    ("MK", "Macedonia"),
+    ("MM", "Burma"),
+    ("MM", "Myanmar"),
+    ("MO", "Macau"),
+    ("NL", "Holland"),
+    ("PS", "Palestine"),
+    ("RU", "Russian Federation"),
+    ("SK", "Slovak Republic"),
+    ("SZ", "Swaziland"),
+    ("TL", "East Timor"),
+    ("TR", "Turkey"),
+    ("US", "U.S."),
+    ("US", "United States of America"),
+    ("US", "USA"),
+    ("VA", "Holy See"),
+    ("VA", "Vatican"),
+];
 
 /// The member states of the European Union, which `EU` stands for in a list of countries.
 const EU: &str = "AT BE BG CY CZ DE DK EE ES FI FR GR HR HU IE IT LT LU LV MT NL PL PT RO SE SI SK";
@@ -33,7 +65,7 @@ impl Country {
         COUNTRIES.lines().filter_map(|line| line.split_once(' '))
     }
 
-    /// Parses a code or an English name, in any case.
+    /// Parses a code or a common English name, ignoring case, accents and punctuation.
     ///
     /// # Errors
     ///
@@ -43,8 +75,11 @@ impl Country {
         if text.is_empty() {
             return Err(Refusal::invalid("the country is missing"));
         }
-        let is = |name: &str| name.eq_ignore_ascii_case(text);
-        let found = Self::all().find(|(code, name)| is(code) || is(name));
+        let by_code = Self::all().find(|(code, _)| code.eq_ignore_ascii_case(text));
+        let found = by_code.or_else(|| {
+            let (wanted, mut names) = (folded(text), Self::all().chain(ALIASES.iter().copied()));
+            names.find(|(_, name)| folded(name) == wanted)
+        });
         found.map(|(code, _)| Self(code.into())).ok_or_else(|| {
             let why = format!("{text:?} is not a country: use its two-letter code, such as GB");
             Refusal::invalid(why)
@@ -176,5 +211,52 @@ impl fmt::Display for Address {
             }
         }
         f.write_str(self.country.name())
+    }
+}
+
+/// Reduces a country's name to what its spellings share: `St. Kitts & Nevis`, `Saint Kitts and
+/// Nevis`.
+fn folded(name: &str) -> String {
+    let plain: String = name.nfkd().filter(|c| !is_combining_mark(*c)).collect();
+    let plain = plain.to_lowercase();
+    let words = plain.split(|c: char| !c.is_alphanumeric());
+    let words = words.map(|word| match word {
+        "and" | "the" => "",
+        "saint" => "st",
+        word => word,
+    });
+    words.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn countries_are_found_by_their_common_names() {
+        let spellings = [
+            ("TR", "Turkey"),
+            ("TR", "T\u{fc}rkiye"),
+            ("CZ", "Czech Republic"),
+            ("BA", "Bosnia and Herzegovina"),
+            ("CW", "Cura\u{e7}ao"),
+            ("CI", "C\u{f4}te d\u{2019}Ivoire"),
+            ("VC", "Saint Vincent and the Grenadines"),
+            ("GB", "uk"),
+            ("US", "U.S.A."),
+        ];
+        for (code, name) in Country::all()
+            .chain(ALIASES.iter().copied())
+            .chain(spellings)
+        {
+            assert_eq!(
+                Country::parse_list(name),
+                Ok(vec![Country(code.into())]),
+                "{name}"
+            );
+        }
+        for name in ["the", "&", "Saint", "Korea"] {
+            Country::parse(name).unwrap_err();
+        }
     }
 }
