@@ -19,7 +19,7 @@ pub(super) fn words(text: &str) -> Vec<String> {
     let mut word = String::new();
     let mut length = 0;
     let plain = text.nfkd().filter(|c| !is_combining_mark(*c));
-    for c in plain.flat_map(char::to_lowercase) {
+    for c in plain.flat_map(char::to_lowercase).flat_map(base_letters) {
         let stands_alone = matches!(c, '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}');
         if !c.is_alphanumeric() || stands_alone {
             if !word.is_empty() {
@@ -38,6 +38,25 @@ pub(super) fn words(text: &str) -> Vec<String> {
         words.push(word);
     }
     words
+}
+
+/// Folds the lower-case letters that Unicode does not decompose into a base letter and an accent.
+fn base_letters(c: char) -> impl Iterator<Item = char> {
+    let (first, second) = match c {
+        '\u{df}' => ('s', Some('s')),
+        '\u{e6}' => ('a', Some('e')),
+        '\u{153}' => ('o', Some('e')),
+        '\u{fe}' => ('t', Some('h')),
+        '\u{f0}' | '\u{111}' => ('d', None),
+        '\u{f8}' => ('o', None),
+        '\u{127}' => ('h', None),
+        '\u{131}' => ('i', None),
+        '\u{142}' => ('l', None),
+        // The final sigma, whose capital lower-cases to the other sigma.
+        '\u{3c2}' => ('\u{3c3}', None),
+        c => (c, None),
+    };
+    core::iter::once(first).chain(second)
 }
 
 /// Whether two words are within `errors_max` insertions, deletions, substitutions or transpositions
@@ -73,6 +92,24 @@ pub(super) fn is_like(wanted: &[char], word: &str, errors_max: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn letters_without_a_decomposition_are_folded() {
+        for (text, plain) in [
+            (
+                "Fu\u{df} FU\u{1e9e} \u{d8}l \u{141}\u{f3}d\u{17a}",
+                "fuss fuss ol lodz",
+            ),
+            (
+                "\u{110}ak I\u{15f}\u{131}k \u{152}uf \u{c6}ble",
+                "dak isik oeuf aeble",
+            ),
+            ("\u{3c9}\u{3c2}", "\u{3a9}\u{3a3}"),
+            (&*"\u{df}".repeat(40), &*"s".repeat(80)),
+        ] {
+            assert_eq!(words(text), words(plain), "{text}");
+        }
+    }
 
     #[test]
     fn plain_texts_have_the_same_words_as_others() {
