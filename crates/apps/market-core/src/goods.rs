@@ -338,7 +338,11 @@ pub(crate) fn check_quantity(quantity: i64, least: i64) -> Result<(), Refusal> {
 ///
 /// When the goods are not valid.
 pub fn sell(draft: &mut Draft<'_>, seller: &Party, goods: &Goods) -> Result<u64, Halt> {
-    let goods = goods.clone().checked()?;
+    list(draft, seller, goods.clone().checked()?)
+}
+
+/// Lists checked goods. It reads nothing by the new id, which would take a round trip for each item.
+fn list(draft: &mut Draft<'_>, seller: &Party, goods: Goods) -> Result<u64, Halt> {
     let mut catalogue = Catalogue::clone(&*draft.get::<Catalogue>(&())?.unwrap_or_default());
     catalogue.items += 1;
     let id = catalogue.items;
@@ -370,21 +374,11 @@ pub fn sell(draft: &mut Draft<'_>, seller: &Party, goods: &Goods) -> Result<u64,
 ///
 /// When the goods are not valid.
 pub fn announce(draft: &mut Draft<'_>, seller: &Party, goods: &Goods) -> Result<u64, Halt> {
-    if goods.quantity != 0 {
-        return sell(draft, seller, goods);
-    }
-    let one = Goods {
-        quantity: 1,
-        ..goods.clone()
+    let goods = match goods.quantity {
+        0 => checked_or_sold_out(goods)?,
+        _ => goods.clone().checked()?,
     };
-    let id = sell(draft, seller, &one)?;
-    let none = Change {
-        quantity: Some(0),
-        ..Change::default()
-    };
-    // It cannot be on any wish list yet.
-    update(draft, seller, id, &none)?;
-    Ok(id)
+    list(draft, seller, goods)
 }
 
 /// A partial update of an item; `None` keeps a field.

@@ -90,6 +90,8 @@ pub(crate) struct Market {
     pub(crate) database: Database,
     pub(crate) desk: Desk,
     pub(crate) now: Moment,
+    /// The round trips that [`Self::settle`] has spent on reading.
+    pub(crate) loads: usize,
 }
 
 impl Market {
@@ -97,6 +99,7 @@ impl Market {
         Self {
             database: Database::default(),
             desk: Desk::new("one"),
+            loads: 0,
             now: Moment::from_millis(1_766_000_000_000),
         }
     }
@@ -117,7 +120,10 @@ impl Market {
         while let Some(mut action) = self.desk.next(self.now) {
             loop {
                 let next = match &action {
-                    Action::Load(keys) => self.desk.on_loaded(self.database.load(keys)),
+                    Action::Load(keys) => {
+                        self.loads += 1;
+                        self.desk.on_loaded(self.database.load(keys))
+                    }
                     Action::Commit(commit) => match self.database.commit(commit) {
                         Ok(versions) => {
                             self.desk.on_written(&versions);

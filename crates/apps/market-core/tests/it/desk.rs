@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use market_core::goods::Item;
 use market_core::{Action, Desk, Draft, Entity as _, Moment, Refusal, member, request};
 
-use crate::database::Database;
+use crate::database::{Database, Market, goods, party};
 
 const NOW: Moment = Moment::from_millis(1_766_000_000_000);
 
@@ -93,4 +93,19 @@ fn a_round_has_a_bounded_number_of_requests_and_records() {
         panic!("it has all records");
     };
     assert_eq!((commit.compare.len(), desk.waiting()), (4_100, 59));
+}
+
+#[test]
+fn a_batch_of_sold_out_items_takes_no_round_trip_for_each() {
+    let mut market = Market::new();
+    let ask = |number| {
+        let (seller, goods) = (party(1), goods(&format!("Mug {number}"), 0, 1_000));
+        market.ask(move |draft| market_core::goods::announce(draft, &seller, &goods))
+    };
+    let answers: Vec<_> = (0..50).map(ask).collect();
+    market.settle();
+    let ids = answers.iter().map(|it| it.recv().unwrap().unwrap());
+    assert!(ids.eq(1..=50));
+    assert!(market.loads < 10, "{}", market.loads);
+    market.assert_sound();
 }
