@@ -207,11 +207,33 @@ impl<'a> Scan<'a> {
             }
         }
         self.check_delimiters()?;
+        self.check_later_parts()?;
         let mut splits = Vec::new();
         for file in &self.files {
             sample::reformat(file.splits, &file.format, &mut splits)?;
         }
         Ok((self.schema(), splits))
+    }
+
+    /// A file without a header takes the names of the table's first header. Those are wrong for the
+    /// later files of a job's output that has another header.
+    fn check_later_parts(&self) -> Result<(), SpecError> {
+        let (mut lead, mut latest) = (None, None);
+        for file in self.files.iter().filter(|file| !file.columns.is_empty()) {
+            if file.is_named() {
+                (lead, latest) = (lead.or(Some(file)), Some(file));
+            } else if let Some((lead, own)) = lead.zip(latest)
+                && sample::is_later_part(&file.splits[0].location)
+                && !own.names().eq(lead.names())
+            {
+                let [lead, own] = [lead, own].map(|it| &it.splits[0].location);
+                return Err(SpecError::Task(format!(
+                    "{own} has other columns than {lead}, and the files after it have no header: \
+                     write that output with --reduces 1, or as jsonl or parquet"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Without names to compare, a second delimiter is more likely a wrong guess than a fact.

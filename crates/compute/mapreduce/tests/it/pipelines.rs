@@ -147,3 +147,27 @@ fn a_step_knows_the_header_and_delimiter_of_the_one_before() {
     let found = chain("join --input b.csv", "groupby", "id,n\n1,a\n");
     assert_eq!(found, ["0", "count"]);
 }
+
+#[test]
+fn outputs_whose_headers_differ_are_not_matched_by_position() {
+    let lab = Lab::new(0);
+    let rows: String = (0..20)
+        .map(|n| format!("x{n},y{n}\n"))
+        .collect::<Vec<_>>()
+        .concat();
+    fs::write(lab.path("t.csv"), format!("a,b\n{rows}")).unwrap();
+    let job = |line: &str| run(&lab, &line.split(' ').collect::<Vec<_>>());
+    for (by, name) in [("a,b", "ab"), ("a,b", "same"), ("b,a", "ba")] {
+        succeeded(&job(&format!(
+            "groupby --arg by={by} --reduces 3 --input t.csv"
+        )));
+        fs::rename(lab.output(), lab.path(name)).unwrap();
+    }
+    let text = failed(&job("groupby --arg by=a --input ab --input ba"));
+    assert!(text.contains("has other columns than"), "{text}");
+    succeeded(&job("groupby --arg by=a --input ab --input same"));
+    assert_eq!(
+        lab.lines().iter().filter(|it| it.ends_with(",2")).count(),
+        20
+    );
+}
