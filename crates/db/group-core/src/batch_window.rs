@@ -21,17 +21,42 @@ const PAUSE_MAX: Duration = Duration::from_millis(1);
 /// [`Config::entry_delay`]: crate::Config::entry_delay
 const NEAR: u32 = 4;
 
+/// An entry takes no further submission once it has this many commands. Replies leave entry by
+/// entry, so the frontends work while the rest of the batch is applied. The entries of a batch
+/// still share one fsync.
+pub(crate) const ENTRY_COMMANDS_TARGET: usize = 200;
+
+/// Commands that take this long to apply gain more from overlapping with the next fsync than the
+/// additional fsyncs cost. Writes to large collections do; `SET` and `LPUSH` do not.
+const SLOW_COMMAND: Duration = Duration::from_micros(1);
+
 /// The timing of the batch window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WindowTiming {
     /// The smoothed latency from proposing an entry to applying it.
     entry: Duration,
+    /// The time to apply a command of a large entry. It rises slowly and falls at once, because a
+    /// long sample may include a preemption.
+    command: Duration,
 }
 
 impl WindowTiming {
     /// Records the latency of an entry.
     pub(crate) fn applied(&mut self, took: Duration) {
         self.entry = (self.entry * 7 + took) / 8;
+    }
+
+    /// Records how long the state machine took for an entry.
+    pub(crate) fn executed(&mut self, commands: usize, took: Duration) {
+        if commands >= ENTRY_COMMANDS_TARGET / 2 {
+            let each = took / u32::try_from(commands).unwrap_or(u32::MAX);
+            self.command = each.min((self.command * 3 + each) / 4);
+        }
+    }
+
+    /// Whether this many queued commands are proposed without waiting for the entries in flight.
+    pub(crate) fn overlaps(self, commands: usize) -> bool {
+        commands >= ENTRY_COMMANDS_TARGET && self.command >= SLOW_COMMAND
     }
 
     /// How long answered clients may take to send their next request.

@@ -120,6 +120,7 @@ impl<H: Host> Group<H> {
         };
         let count = proposal.parts.iter().map(|(_, count)| count).sum();
         let mut replies = Vec::with_capacity(count);
+        let began = now();
         self.host.apply(entry, Some(&mut replies))?;
         assert_eq!(
             replies.len(),
@@ -127,7 +128,9 @@ impl<H: Host> Group<H> {
             "the state machine answers every command"
         );
         let answered = proposal.parts.len();
-        self.timing.applied(now().since(proposal.since));
+        let ended = now();
+        self.timing.executed(count, ended.since(began));
+        self.timing.applied(ended.since(proposal.since));
         proposal.answer(replies, &mut self.host);
         Ok(answered)
     }

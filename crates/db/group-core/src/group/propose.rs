@@ -8,15 +8,10 @@ use stdx::Instant;
 
 use super::Group;
 use super::apply::Proposal;
-use crate::batch_window::GATHERED_BYTES_MAX;
+use crate::batch_window::{ENTRY_COMMANDS_TARGET, GATHERED_BYTES_MAX};
 use crate::config::Config;
 use crate::error::ExecuteError;
 use crate::host::{Host, Notice};
-
-/// An entry takes no further submission once it has this many commands. Replies leave entry by
-/// entry, so the frontends work while the rest of the batch is applied. The entries of a batch
-/// still share one fsync. Queued commands that fill an entry are proposed without waiting.
-const ENTRY_COMMANDS_TARGET: usize = 200;
 
 /// Submissions that are queued until the previous entry is applied.
 pub(super) struct Queued<W> {
@@ -48,11 +43,6 @@ impl<W> Queued<W> {
             self.commands += batch.len();
             self.submissions.push((writer, batch));
         }
-    }
-
-    /// Whether the queue is worth an entry of its own.
-    const fn fills_entry(&self) -> bool {
-        self.bytes >= GATHERED_BYTES_MAX || self.commands >= ENTRY_COMMANDS_TARGET
     }
 
     /// Whether the queue is as long as the inbox may be.
@@ -141,7 +131,10 @@ impl<H: Host> Group<H> {
                 }
             }
             return is_long;
-        } else if self.enough(now) > 0 && !self.held.fills_entry() {
+        } else if self.enough(now) > 0
+            && self.held.bytes < GATHERED_BYTES_MAX
+            && !self.timing.overlaps(self.held.commands)
+        {
             let delay = self.timing.wait_max(self.config.entry_delay);
             if now < *self.held.due.get_or_insert_with(|| now.after(delay)) {
                 return false;

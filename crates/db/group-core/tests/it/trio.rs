@@ -1,5 +1,6 @@
 //! Three replicas, on hosts that record their calls.
 
+use core::cell::Cell;
 use core::convert::Infallible;
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -158,6 +159,8 @@ pub(crate) struct Trio {
     pub(crate) away: Option<usize>,
     /// A submission that arrives between two applied entries: its writer and its commands.
     pub(crate) arriving: Option<(u8, usize)>,
+    /// How long an entry takes to apply.
+    pub(crate) apply_time: Duration,
 }
 
 pub(crate) const fn id(at: usize) -> NodeId {
@@ -210,6 +213,7 @@ impl Trio {
             now,
             away: None,
             arriving: None,
+            apply_time: Duration::ZERO,
         }
     }
 
@@ -270,7 +274,9 @@ impl Trio {
                 let arrived = self.arriving.take();
                 group.propose(now, arrived.map(|(writer, n)| (writer, increments(n))));
             };
-            let Ok(()) = group.apply_interleaved(committed, || now, between);
+            let clock = Cell::new(now);
+            let tick = || clock.replace(clock.get().after(self.apply_time));
+            let Ok(()) = group.apply_interleaved(committed, tick, between);
             busy = true;
         }
         busy |= group.settle(now, None);

@@ -74,33 +74,43 @@ fn a_batch_of_many_commands_is_split_between_submissions() {
     assert_eq!(trio.groups[0].host.writes.len(), 5);
 }
 
-#[test]
-fn commands_that_fill_an_entry_do_not_wait_for_the_one_in_flight() {
+/// A leader that has applied an entry of 200 commands in this time, and has one command in flight.
+fn after_a_full_entry(apply_time: Duration) -> Trio {
     let mut trio = Trio::new(Config {
         entry_target: 1 << 20,
         ..CONFIG
     });
-    trio.submit(0, 1, 1);
-    trio.submit(0, 2, 199);
-    assert_eq!(trio.groups[0].host.entries, [1]);
-    trio.submit(0, 3, 1);
-    assert_eq!(trio.groups[0].host.entries, [1, 2]);
+    trio.apply_time = apply_time;
+    trio.submit(0, 1, 200);
+    trio.pass(Duration::ZERO);
+    trio.submit(0, 2, 1);
+    trio
+}
+
+#[test]
+fn only_a_full_entry_of_slow_commands_does_not_wait_for_the_one_in_flight() {
+    for (apply_time, entries) in [(MS / 10, &[1, 1][..]), (MS, &[1, 1, 2])] {
+        let mut trio = after_a_full_entry(apply_time);
+        trio.submit(0, 3, 199);
+        assert_eq!(trio.groups[0].host.entries, [1, 1]);
+        trio.submit(0, 4, 1);
+        assert_eq!(trio.groups[0].host.entries, entries);
+    }
 }
 
 #[test]
 fn commands_proposed_between_two_applied_entries_follow_both() {
-    let mut trio = Trio::new(CONFIG);
-    trio.submit(0, 1, 1);
-    trio.submit(0, 2, 200);
-    trio.arriving = Some((3, 200));
+    let mut trio = after_a_full_entry(MS);
+    trio.submit(0, 3, 200);
+    trio.arriving = Some((4, 200));
     trio.pass(Duration::ZERO);
-    let counts: Vec<_> = (1..=401).collect();
+    let counts: Vec<_> = (1..=601).collect();
     let expected = [
-        (1, counted(&counts[..1])),
-        (2, counted(&counts[1..201])),
-        (3, counted(&counts[201..])),
+        (2, counted(&counts[200..201])),
+        (3, counted(&counts[201..401])),
+        (4, counted(&counts[401..])),
     ];
-    assert_eq!(trio.groups[0].host.writes, expected);
+    assert_eq!(trio.groups[0].host.writes[1..], expected);
 }
 
 #[test]
