@@ -68,7 +68,8 @@ impl Work {
 
     pub(super) fn of(system: System) -> Vec<Self> {
         match system {
-            Valkey | Kontiki3 => [&Self::WRITES[..], &Self::READS, &[Self::Script]].concat(),
+            // Reads come first: otherwise one of them pays for the writes' background work.
+            Valkey | Kontiki3 => [&Self::READS[..], &Self::WRITES, &[Self::Script]].concat(),
             Kontiki1 => [&Self::WRITES[..], &[Self::Script]].concat(),
             System::Sharded | System::Etcd3 => Vec::new(),
         }
@@ -182,8 +183,8 @@ pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
              (`--appendfsync always`). All nodes and the client share one machine.\n\
              \n\
              Each write goes to one key, {writes} times, with random members and scores: the\n\
-             collection grows to that size, and the pop that follows empties it. Reads and the\n\
-             script are not pipelined. `HGETALL` returns 50 fields with their values. The script\n\
+             collection grows to that size, and the pop that follows empties it. Reads, which run first,\n\
+             and the script are not pipelined. `HGETALL` returns 50 fields with their values. The script\n\
              is a rate limiter (`INCR`, `PEXPIRE`, `PTTL`). CPU time is the total over all\n\
              server processes. Version: {}.",
             Valkey.version()
