@@ -67,6 +67,8 @@ impl<H: Host> Group<H> {
     ) -> Result<(), H::Error> {
         let mut last = LogIndex::ZERO;
         let mut answered = 0;
+        // What `between` adds comes from the answered clients, which the window counts already.
+        let held = self.held.submissions.len();
         for entry in committed.entries {
             if answered > 0 {
                 between(self);
@@ -78,7 +80,6 @@ impl<H: Host> Group<H> {
         self.raft.on_applied(last);
         // Closed-loop clients send their next requests all at once.
         if answered > 1 && self.proposals.oldest().is_none() {
-            let held = self.held.submissions.len();
             self.window = Some(BatchWindow::new(now(), answered, held, self.timing.pause()));
         }
         self.mark(last);

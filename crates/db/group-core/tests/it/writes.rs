@@ -114,6 +114,19 @@ fn commands_proposed_between_two_applied_entries_follow_both() {
 }
 
 #[test]
+fn a_client_that_returns_between_two_applied_entries_is_not_awaited_again() {
+    let mut trio = Trio::new(Config {
+        entry_target: 1,
+        ..CONFIG
+    });
+    trio.groups[0].propose(trio.now, [1, 2].map(|writer| (writer, increments(1))));
+    trio.arriving = Some((1, 1));
+    trio.pass(Duration::ZERO);
+    assert_eq!(trio.arriving, None);
+    assert_eq!(trio.groups[0].enough(trio.now), 1);
+}
+
+#[test]
 fn a_follower_gives_commands_back_and_names_the_leader() {
     let mut trio = Trio::new(CONFIG);
     trio.submit(1, 1, 1);
