@@ -113,8 +113,8 @@ pub struct Spec {
     pub is_level_5: bool,
     /// The row to use instead until feature level 4 is enabled.
     pub fallback: Option<&'static Self>,
-    /// Returns true if the options of a write make it reveal the old value.
-    reveals_value: fn(&Request<'_>) -> bool,
+    /// See [`Self::access_by_options`].
+    option_access: fn(&Request<'_>) -> Option<Access>,
 }
 
 impl Spec {
@@ -133,7 +133,7 @@ impl Spec {
             is_level_4: false,
             is_level_5: false,
             fallback: None,
-            reveals_value: |_| false,
+            option_access: |_| None,
         }
     }
 
@@ -221,8 +221,8 @@ impl Spec {
         self
     }
 
-    pub(crate) const fn reveals_value(mut self, test: fn(&Request<'_>) -> bool) -> Self {
-        self.reveals_value = test;
+    pub(crate) const fn option_access(mut self, of: fn(&Request<'_>) -> Option<Access>) -> Self {
+        self.option_access = of;
         self
     }
 
@@ -332,10 +332,10 @@ impl Spec {
         matches!(self.handler, Handler::Read(_) | Handler::Listing(_))
     }
 
-    /// The access to its keys that the options of a request need, if that exceeds the usual one.
+    /// The access to its keys that the options of a request need, if not the usual one.
     #[must_use]
     pub fn access_by_options(&self, request: &Request<'_>) -> Option<Access> {
-        (self.reveals_value)(request).then_some(Access::BOTH)
+        (self.option_access)(request)
     }
 
     /// The ACL categories of the command.

@@ -1,8 +1,17 @@
 //! Bitmaps and `HyperLogLog`, which are stored as strings.
 
+use accounts::commands::Access;
+use resp::Request;
+
+use crate::arguments::{from, is};
 use crate::call::call;
 use crate::flags::Flags;
 use crate::spec::Spec;
+
+fn bitfield_access(request: &Request<'_>) -> Option<Access> {
+    let writes = from(request, 2).any(|word| is(word, "SET") || is(word, "INCRBY"));
+    (!writes).then_some(Access::READ)
+}
 
 pub(crate) const SPECS: &[Spec] = &[
     call!("setbit").docs("bitmap", "2.2.0", "Sets or clears a bit."),
@@ -20,7 +29,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "2.6.0",
         "Stores a bitwise combination of strings.",
     ),
-    call!("bitfield").docs(
+    call!("bitfield").option_access(bitfield_access).docs(
         "bitmap",
         "3.2.0",
         "Reads and writes integers within a string.",

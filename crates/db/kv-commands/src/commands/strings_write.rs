@@ -1,5 +1,6 @@
 //! Commands that write strings.
 
+use accounts::commands::Access;
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::{
     AppendReturning, Batch, Command, Condition, Deadline, Expiry, Match, Put, Returning,
@@ -138,9 +139,9 @@ fn set(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> 
 }
 
 /// `GET` returns the old value, and the outcome of a comparison depends on it.
-fn set_reveals_value(request: &Request<'_>) -> bool {
+fn set_access(request: &Request<'_>) -> Option<Access> {
     let reveals = |word| is(word, "GET") || CONDITION_WORDS[2..].iter().any(|it| is(word, it));
-    from(request, 3).any(reveals)
+    from(request, 3).any(reveals).then_some(Access::BOTH)
 }
 
 fn setnx(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
@@ -284,7 +285,7 @@ fn put_pairs(
 
 pub(crate) const SPECS: &[Spec] = &[
     Spec::write("set", -3, set)
-        .reveals_value(set_reveals_value)
+        .option_access(set_access)
         .growth(Growth::Replaces)
         .flags(Flags::DENYOOM)
         .keys(Keys::ONE)

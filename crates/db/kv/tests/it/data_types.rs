@@ -33,6 +33,24 @@ async fn fields_expire_while_nothing_is_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn bitfield_needs_permission_to_write_only_if_it_writes() {
+    let node = Frontends::open().await;
+    expect(
+        &mut node.connect(),
+        "SET bits a => +OK
+         ACL SETUSER reader on nopass %R~* +@all => +OK
+         ACL SETUSER writer on nopass %W~* +@all => +OK
+         AUTH reader any => +OK
+         BITFIELD bits OVERFLOW SAT GET u8 0 => *1 :97
+         BITFIELD bits GET u8 0 set u8 0 1 => -NOPERM No permissions to access a key
+         BITFIELD bits INCRBY u8 0 1 => -NOPERM No permissions to access a key
+         AUTH writer any => +OK
+         BITFIELD bits GET u8 0 => -NOPERM No permissions to access a key",
+    );
+    node.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_patterns_of_sort_need_permission_to_read_every_key() {
     let node = Frontends::open().await;
     expect(
