@@ -206,8 +206,9 @@ fn expiry(requested: Option<&pb::put_request::Expiry>) -> Result<Expiry, Status>
         Some(pb::put_request::Expiry::KeepExpiry(true)) => Expiry::Keep,
         Some(pb::put_request::Expiry::ExpireAfterMs(millis)) => {
             let millis = i64::try_from(*millis).ok().filter(|&millis| millis > 0);
-            let millis = millis
-                .ok_or_else(|| Status::invalid_argument("expire_after_ms must be above zero"))?;
+            let millis = millis.ok_or_else(|| {
+                Status::invalid_argument("expire_after_ms must be between 1 and 2^63 - 1")
+            })?;
             Expiry::Set(Deadline::After(millis))
         }
     })
