@@ -435,9 +435,10 @@ pub(super) const LAYERS: &[Layer] = &[
         uses: "allocator anyhow clap cli-base geo-cli kmeans-cli kv-cli lab listen lsp lsp-cli \
             mapreduce mapreduce-data market-cli miner-cli mud-cli stdx",
         // `sim`: fault plans and the linearizability checker. `tar` and `zstd`: directories of
-        // released versions are kept as archives.
-        tests_use: "bytes kv kv-core kv-proto lsp-core market market-proto miner miner-kernels \
-            redis rustix serde serde_json sim tar tempfile tokio tonic zstd",
+        // released versions are kept as archives. `backup` and `engine`: backups that no current
+        // node would write.
+        tests_use: "backup bytes engine kv kv-core kv-proto lsp-core market market-proto miner \
+            miner-kernels redis rustix serde serde_json sim tar tempfile tokio tonic zstd",
     },
     Layer {
         name: "xtask",

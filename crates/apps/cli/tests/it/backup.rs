@@ -7,8 +7,14 @@ use std::process::Output;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::BytesMut;
+use engine::{Engine as _, MemoryEngine};
 use kv::client::{Client, Expiry, Listing};
+use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_core::shards::{Shift, ShiftStep};
+use kv_core::{Command, Put, begin_payload, hash_slot};
 use rustix::process::Signal;
+use stdx::{LogIndex, Term};
 
 use crate::cluster::{Cluster, Process, client_of, run, wait_until};
 
@@ -408,4 +414,73 @@ fn a_backup_can_be_read_by_people_and_programs() {
     cluster.stop();
     let (out, _) = said(&run(&["backup", "dump", &dir]), &["dump"], 0);
     assert!(out.contains("\"plain\" version 2, 34 bytes"), "{out}");
+}
+
+/// Writes the backup of a group that has applied these commands.
+fn back_up(commands: &[Command<'_>], file: &str) {
+    let engine = MemoryEngine::new();
+    for (index, command) in (1..).zip(commands) {
+        let mut payload = BytesMut::new();
+        begin_payload(&mut payload, 1_000);
+        command.encode(&mut payload);
+        let applied = engine.apply(LogIndex::new(index), Term::new(1), &payload, None);
+        applied.unwrap();
+    }
+    let about = backup::About {
+        cluster: "0123456789abcdef".to_owned(),
+        node: 1,
+        made_ms: 1_766_000_000_000,
+        release: "0.1.0".to_owned(),
+    };
+    let mut writer = backup::Writer::new(Vec::new(), &about).unwrap();
+    std::io::copy(&mut engine.snapshot().unwrap(), &mut writer).unwrap();
+    fs::write(file, writer.finish().unwrap().0).unwrap();
+}
+
+#[test]
+fn a_backup_that_lacks_migrated_slots_fails_its_check_and_restores_the_rest() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = path(directory.path(), "backup");
+    let migration = |step| Command::Shift(Box::new(Shift { id: 1, step }));
+    let slots = [hash_slot(b"moved")].into_iter().collect();
+    let commands = [
+        Command::Put(Put::new(b"kept", b"value")),
+        Command::Put(Put::new(b"moved", b"value")),
+        migration(ShiftStep::Freeze { slots }),
+        migration(ShiftStep::Drop { count_max: 100 }),
+    ];
+    back_up(&commands, &file);
+    let lacks = "lacks the keys of slots that migrated";
+    let (_, errors) = said(&run(&["backup", "check", &file]), &["check"], 2);
+    assert!(errors.contains(lacks), "{errors}");
+    let cluster = Cluster::start(&directory.path().join("node"), 1);
+    let (_, errors) = kontiki(&cluster, &["restore", &file], 0);
+    assert!(errors.contains(lacks), "{errors}");
+    assert_eq!(kontiki(&cluster, &["get", "kept"], 0).0.trim(), "value");
+    // The restored cluster serves every slot.
+    kontiki(&cluster, &["get", "moved"], 1);
+    kontiki(&cluster, &["put", "moved", "again"], 0);
+}
+
+#[test]
+fn a_record_of_the_largest_size_is_restored_behind_small_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = path(directory.path(), "backup");
+    // The slots of the tags are 12,182 and 15,495, so both records are in one frame.
+    let key = format!("{{a}}{}", "k".repeat(KEY_BYTES_MAX - 3));
+    let value = vec![b'v'; VALUE_BYTES_MAX];
+    let commands = [
+        Command::Put(Put::new(b"{foo}", &value[..60_000])),
+        Command::Put(Put::new(key.as_bytes(), &value)),
+    ];
+    back_up(&commands, &file);
+    let cluster = Cluster::start(&directory.path().join("node"), 1);
+    kontiki(&cluster, &["restore", &file], 0);
+    let client = redis::Client::open(cluster.resp_url(0)).unwrap();
+    let mut lengths = redis::pipe();
+    lengths.strlen("{foo}").strlen(key);
+    let lengths: [usize; 2] = lengths
+        .query(&mut client.get_connection().unwrap())
+        .unwrap();
+    assert_eq!(lengths, [60_000, VALUE_BYTES_MAX]);
 }

@@ -83,6 +83,45 @@ fn a_refused_connection_is_not_blamed_on_credentials() {
 }
 
 #[test]
+fn the_replica_of_a_redis_cluster_is_a_source() {
+    let member = |bus: u16| {
+        let options = format!("--cluster-enabled yes --cluster-port {bus} --repl-diskless-sync no");
+        Redis::start_with(&options.split(' ').collect::<Vec<_>>())
+    };
+    let bus = free_ports(2);
+    let (Some(primary), Some(replica)) = (member(bus), member(bus + 1)) else {
+        return;
+    };
+    let (port, source) = (primary.address().port(), replica.address());
+    let mut writer = connect(format!("redis://{}", primary.address()));
+    let mut reader = connect(format!("redis://{source}"));
+    let id: String = call(&mut writer, "CLUSTER MYID");
+    call::<()>(&mut writer, "CLUSTER ADDSLOTSRANGE 0 16383");
+    call::<()>(&mut reader, &format!("CLUSTER MEET 127.0.0.1 {port} {bus}"));
+    for node in [&mut writer, &mut reader] {
+        wait_until("the cluster is up", || {
+            call::<String>(node, "CLUSTER INFO").contains("cluster_state:ok")
+        });
+    }
+    call::<()>(&mut writer, "SET key value");
+    call::<()>(&mut reader, &format!("CLUSTER REPLICATE {id}"));
+    wait_until("the replica has the key", || {
+        call::<String>(&mut reader, "INFO replication").contains("master_link_status:up")
+    });
+    let dir = Workdir::new();
+    let cluster = Cluster::start(&dir.path("cluster"), 1);
+    let line = format!("import redis://{source} --target {}", cluster.address(0, 0));
+    let mut import = dir.start(&line, "import.log");
+    let following = import.wait_for_line("following");
+    assert!(following.is_some(), "{}", dir.read("import.log"));
+    // The final comparison reads the key at the replica.
+    import.signal(Signal::INT);
+    assert_eq!(import.wait(), Some(0), "{}", dir.read("import.log"));
+    let value: String = call(&mut connect(cluster.resp_url(0)), "GET key");
+    assert_eq!(value, "value");
+}
+
+#[test]
 fn a_url_as_the_target_is_refused_and_not_repeated() {
     let line = "import dump.rdb --target redis://:secret@127.0.0.1:1";
     let said = expect_code(&mut Workdir::new().command(line), 2);

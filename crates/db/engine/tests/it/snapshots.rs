@@ -4,7 +4,9 @@ use std::io::Read;
 
 use bytes::BytesMut;
 use engine::{Engine, EngineError, FjallEngine, MemoryEngine, Options};
-use kv_core::{Batch, begin_payload};
+use kv_core::limits::VALUE_BYTES_MAX;
+use kv_core::shards::{Part, PartStep};
+use kv_core::{Batch, Command, Put, Transaction, begin_payload};
 use stdx::{ByteSize, LogIndex, Term};
 
 use crate::workload::{Workload, temporary};
@@ -198,4 +200,25 @@ fn a_snapshot_has_a_slot_as_it_was_however_many_of_its_records_change() {
         snapshot.read_to_end(&mut read).unwrap();
         assert_eq!(read, before);
     }
+}
+
+#[test]
+fn a_snapshot_with_large_prepared_transactions_is_installed() {
+    let (source, value) = (MemoryEngine::new(), vec![7; VALUE_BYTES_MAX]);
+    for (index, id) in [(1, b"a"), (2, b"b"), (3, b"c")] {
+        let part = Box::new(Transaction {
+            then: vec![Command::Put(Put::new(id, &value))],
+            ..Transaction::default()
+        });
+        let step = PartStep::Hold { decider: 0, part };
+        let mut payload = payload(&[]);
+        Command::Part(Box::new(Part { id, step })).encode(&mut payload);
+        let applied = source.apply(LogIndex::new(index), Term::new(1), &payload, None);
+        applied.unwrap();
+    }
+    let snapshot = bytes_of(&source);
+    assert!(snapshot.len() > 3 * VALUE_BYTES_MAX);
+    let target = MemoryEngine::new();
+    target.install(&mut &snapshot[..]).unwrap();
+    assert!(bytes_of(&target) == snapshot, "the snapshots differ");
 }
