@@ -76,6 +76,8 @@ pub(crate) struct BackupArgs {
     client: ClientArgs,
 }
 
+const INTERRUPTED: &str = "interrupted: no backup was written";
+
 pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     if let Some(look) = args.look {
         return spawn_blocking(move || look::run(look)).await?;
@@ -88,8 +90,10 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     let began = Instant::now();
     let mut attempt = 1;
     let done = loop {
-        let source = client.backup(args.stale).await;
-        let source = source.map_err(|failed| not_begun(&failed))?;
+        let source = tokio::select! {
+            source = client.backup(args.stale) => source.map_err(|failed| not_begun(&failed))?,
+            () = signals.asked() => return Err(anyhow!(INTERRUPTED)),
+        };
         match copy(source, &place, force, &mut signals).await {
             Ok(done) => break done,
             // Output that was written to a pipe cannot be retracted, so there is no retry.
@@ -166,7 +170,7 @@ async fn copy(
     };
     let passed = tokio::select! {
         passed = passed => passed,
-        () = signals.asked() => Err(Stopped::Here(anyhow!("interrupted: no backup was written"))),
+        () = signals.asked() => Err(Stopped::Here(anyhow!(INTERRUPTED))),
     };
     drop(chunks);
     bar.finish_and_clear();

@@ -34,6 +34,9 @@ use crate::serve::Signals;
 pub(super) const LACKS_SLOTS: &str =
     "the backup lacks the keys of slots that migrated while it was made";
 
+const OUTCOME_UNKNOWN: &str = "no data is visible unless the last step committed: check with \
+    `kontiki list --limit 1`; otherwise the restore is rolled back in a minute";
+
 /// Bytes of records per step: the size of the log entries that nodes build.
 const STEP_BYTES: usize = 1 << 20;
 /// The number of steps in flight.
@@ -74,14 +77,23 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
     hasher.write_u128(began.elapsed().as_nanos());
     let id = hasher.finish();
     let restoring = Restoring { client, id };
-    restoring.begin(state).await?;
     let mut signals = Signals::new()?;
+    let restored = async {
+        restoring.begin(state).await?;
+        anyhow::Ok(restoring.fill(place, count).await)
+    };
     let filled = tokio::select! {
-        filled = restoring.fill(place, count) => filled,
+        filled = restored => filled?,
         () = signals.asked() => Err(anyhow!("stopped")),
     };
     if let Err(error) = filled {
-        return Err(restoring.abandon(error).await);
+        let failure = tokio::select! {
+            failure = restoring.abandon(count) => failure,
+            () = signals.insisted() => Some(OUTCOME_UNKNOWN),
+        };
+        if let Some(text) = failure {
+            return Err(error.context(Hint::new(text, "try again")));
+        }
     }
     eprintln!(
         "{} in {:.1} s",
@@ -190,6 +202,10 @@ impl Restoring {
                 "restore into a new cluster (`kontiki up --data-dir NEW`, or --endpoint), or delete \
                  these keys first, all of them: redis-cli FLUSHALL"
             )),
+            RestoreOutcome::GivenUp => bail!(Hint::new(
+                "slots are migrating, or another restore is being committed",
+                "try again when `kontiki shard query` shows no migration"
+            )),
             other => bail!("an unexpected answer: {other:?}"),
         }
     }
@@ -229,16 +245,21 @@ impl Restoring {
         }
     }
 
-    /// Aborts the restore, which leaves the cluster empty.
-    async fn abandon(&self, error: anyhow::Error) -> anyhow::Error {
-        let step = RestoreStep::Abandon(RestoreAbandon {});
-        let text = match self.step(step).await.map(|answer| answer.outcome()) {
-            Ok(RestoreOutcome::Done) => "nothing was restored: the cluster is empty",
-            Ok(_) => "nothing of this backup was restored",
-            Err(_) => {
-                "no data is visible unless the last step committed: check with `kontiki list --limit 1`; otherwise the restore is rolled back in a minute"
-            }
+    /// Aborts the restore, and describes the result. `None` if it has already committed.
+    async fn abandon(&self, count: u64) -> Option<&'static str> {
+        let is_done = async |step| {
+            let answer = self.step(step).await.ok()?;
+            Some(answer.outcome() == RestoreOutcome::Done)
         };
-        error.context(Hint::new(text, "try again"))
+        match is_done(RestoreStep::Abandon(RestoreAbandon {})).await {
+            Some(true) => Some("nothing was restored: the cluster is empty"),
+            // The restore has ended already. Repeating its last step tells how.
+            Some(false) => match is_done(RestoreStep::End(count)).await {
+                Some(true) => None,
+                Some(false) => Some("nothing of this backup was restored"),
+                None => Some(OUTCOME_UNKNOWN),
+            },
+            None => Some(OUTCOME_UNKNOWN),
+        }
     }
 }

@@ -28,8 +28,9 @@ use crate::shards::state::with_data;
 /// The decision record's value for an aborted restore.
 const GIVEN_UP: &[u8] = b"0";
 
-/// A group that has been sealed for this long looks up the decision.
-const SEALED_MAX: Duration = Duration::from_secs(2);
+/// A group that has been sealed for this long looks up the decision, and aborts if there is none.
+/// It outlasts an election in a group that is not sealed yet.
+const SEALED_MAX: Duration = Duration::from_secs(10);
 
 impl ReplicaHandle {
     /// Runs a step of a restore. The reply is that of a single group which has everything.
@@ -96,13 +97,13 @@ impl ReplicaHandle {
             let step = RestoreStep::Join { state };
             match self.do_restore(*group, id, step).await? {
                 Reply::Ok => joined.push(*group),
-                Reply::Integer(count) => {
-                    self.end_restore(id, None).await?;
-                    return Ok(Reply::Integer(count));
-                }
                 // Slots are migrating, or another restore is undecided.
-                _ if backoff.wait().await => {}
-                _ => return Ok(Reply::Nil),
+                refusal if !matches!(refusal, Reply::Integer(_)) && backoff.wait().await => {}
+                refusal => {
+                    self.end_restore(id, None).await?;
+                    let has_keys = matches!(refusal, Reply::Integer(_));
+                    return Ok(if has_keys { refusal } else { Reply::Nil });
+                }
             }
         }
         self.forget_decisions(id).await?;
@@ -172,8 +173,11 @@ impl ReplicaHandle {
         let mut came = 0;
         let mut is_sealed = true;
         if count.is_some() {
-            for group in &groups {
-                match self.do_restore(*group, id, RestoreStep::Seal).await? {
+            let (mut seal, step) = (Batch::new(), RestoreStep::Seal);
+            seal.push(&Command::Restore(Restore { id, step }));
+            let batches = groups.iter().map(|it| (*it, (seal.clone(), Vec::new())));
+            for (_, outcome) in self.ask_all(batches.collect()).await {
+                match outcome?.pop().ok_or(ExecuteError::Unknown)? {
                     Reply::Integer(count) => came += u64::try_from(count).unwrap_or(0),
                     _ => is_sealed = false,
                 }
