@@ -77,7 +77,7 @@ impl<R: Read> Union<R> {
             };
             // The slot is in this part only.
             let slot = part.next;
-            while part.next == slot {
+            while part.next == slot && bytes < CHUNK_BYTES {
                 bytes += part.pass_on(now_ms, &mut writer)?;
             }
         }

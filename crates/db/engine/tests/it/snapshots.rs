@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use bytes::BytesMut;
-use engine::{Engine, EngineError, FjallEngine, MemoryEngine, Options};
+use engine::{Engine, EngineError, FjallEngine, MemoryEngine, Options, Union};
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::shards::{Part, PartStep};
 use kv_core::{Batch, Command, Put, Transaction, begin_payload};
@@ -221,4 +221,23 @@ fn a_snapshot_with_large_prepared_transactions_is_installed() {
     let target = MemoryEngine::new();
     target.install(&mut &snapshot[..]).unwrap();
     assert!(bytes_of(&target) == snapshot, "the snapshots differ");
+}
+
+#[test]
+fn a_union_streams_a_large_slot() {
+    let engine = MemoryEngine::new();
+    let pairs = (0..100).map(|number| (format!("{{slot}}{number}"), vec![7; 50_000]));
+    let payload = payload(&pairs.collect::<Vec<_>>());
+    let applied = engine.apply(LogIndex::new(1), Term::new(1), &payload, None);
+    applied.unwrap();
+    let snapshot = bytes_of(&engine);
+    let mut unread = &snapshot[..];
+    let mut union = Union::open([&mut unread]).unwrap();
+    union.read_exact(&mut [0; 1_000]).unwrap();
+    drop(union);
+    assert!(unread.len() > 4_000_000, "{}", unread.len());
+    let mut united = Union::open([&snapshot[..]]).unwrap();
+    let target = MemoryEngine::new();
+    target.install(&mut united).unwrap();
+    assert_eq!(target.view().len(), 100);
 }

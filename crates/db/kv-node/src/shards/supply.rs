@@ -22,7 +22,7 @@ use bytes::{Buf, Bytes};
 use engine::{Engine, EngineError, Waiting};
 use stdx::{GroupId, NodeId};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::error::ExecuteError;
@@ -58,8 +58,19 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Streams an engine's snapshot until the receiver is dropped.
-    pub(crate) fn serve(self, engine: &dyn Engine) {
+    /// Streams a replica's snapshot until the receiver is dropped.
+    ///
+    /// All groups of a backup wait for each other, and there may be more of them than the runtime
+    /// has blocking threads. So each gets a thread of its own.
+    pub(crate) fn spawn(self, handle: &ReplicaHandle) {
+        let (engine, chunks) = (Arc::clone(&handle.replica.engine), self.chunks.clone());
+        let thread = std::thread::Builder::new().name("backup-group".to_owned());
+        if let Err(error) = thread.spawn(move || self.serve(&*engine)) {
+            drop(chunks.try_send(Err(format!("cannot start a thread: {error}").into())));
+        }
+    }
+
+    fn serve(self, engine: &dyn Engine) {
         let Self {
             barrier,
             turn,
@@ -230,8 +241,7 @@ impl ReplicaHandle {
     async fn prepare(&self, group: GroupId, barrier: &Bytes) -> Result<Supply, SupplyError> {
         if let Some(here) = self.of_group(group) {
             let (source, mut supply) = Supply::new(barrier);
-            let engine = Arc::clone(&here.replica.engine);
-            spawn_blocking(move || source.serve(&*engine));
+            source.spawn(&here);
             supply.prepared().await?;
             return Ok(supply);
         }

@@ -224,6 +224,14 @@ async fn a_backup_shows_one_moment_of_all_groups_while_money_and_slots_move() {
     for (key, value) in &last.values {
         assert_eq!(get(&handle, key).await.as_ref(), Some(value), "{key}");
     }
+    // An interrupted client learns from these two steps that it came too late.
+    let abandon = RestoreStep::Abandon(RestoreAbandon {});
+    assert_eq!(
+        step(&new.client, 7, abandon).await.0,
+        RestoreOutcome::GivenUp
+    );
+    let end = RestoreStep::End(last.count);
+    assert_eq!(step(&new.client, 7, end).await.0, RestoreOutcome::Done);
     let keys = i64::try_from(last.values.len()).unwrap();
     assert_eq!(count(&handle).await, Reply::Integer(keys));
     assert_eq!(back_up(&new.client).await.values, last.values);
@@ -249,6 +257,21 @@ async fn a_backup_has_the_keys_that_migrate_before_its_snapshot_is_taken() {
         (snapshot.count(), snapshot.machine().slots().is_none())
     });
     assert_eq!(reading.await.unwrap(), (50, true));
+}
+
+#[test]
+fn a_backup_has_more_groups_than_the_runtime_has_blocking_threads() {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.max_blocking_threads(3).enable_all().build();
+    runtime.unwrap().block_on(async {
+        let served = Served::start(1, 1).await;
+        let handle = served.handle();
+        set(&handle, "key", "value").await;
+        for id in 2..=5 {
+            change(&handle, |it| it.join(group(id), vec![n(1)])).await;
+        }
+        assert_eq!(back_up(&served.client).await.values["key"], "value");
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

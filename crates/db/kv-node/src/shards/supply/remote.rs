@@ -9,7 +9,6 @@ use listen::{ReadHalf, WriteHalf};
 use stdx::{GroupId, NodeId};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_blocking;
 
 use crate::node::handle::ReplicaHandle;
 use crate::shards::supply::{CHUNKS_MAX, Chunk, Source};
@@ -107,9 +106,7 @@ pub(crate) async fn answer_fetch(
         chunks: sender,
     };
     match home.of_group(group) {
-        Some(handle) => drop(spawn_blocking(move || {
-            source.serve(&*handle.replica.engine);
-        })),
+        Some(handle) => source.spawn(&handle),
         None => drop(source.chunks.try_send(Err("it has no replica".into()))),
     }
     let mut turn = Some(turn);
