@@ -106,8 +106,8 @@ const METHOD: &str = "\
 Kontiki and GNU sort are timed for the whole command, which for Kontiki\n\
 includes starting its processes and writing its receipt. DuckDB, Polars and\n\
 Spark are timed without starting Python and the session. Each system gets two\n\
-cores. Spark and mrjob are slow, so they run only in the first round. All\n\
-outputs were compared.";
+cores. Spark and mrjob are slow, so they run only in the first round. The\n\
+others first run once unmeasured. All outputs were compared.";
 
 /// One section of docs/benchmarks.md: it is written when all its parts were measured.
 struct Section {
@@ -250,6 +250,10 @@ pub(crate) fn rounds(
     rounds: usize,
     mut systems: Vec<System<'_>>,
 ) -> Result<Vec<(&'static str, Option<f64>)>> {
+    // Otherwise the first system alone would read the input into the page cache.
+    for system in systems.iter_mut().filter(|it| it.pace == Pace::EveryRound) {
+        (system.run)().with_context(|| format!("{what}, {}, warm-up", system.name))?;
+    }
     let mut seconds = vec![Vec::new(); systems.len()];
     for round in 0..rounds {
         for (system, seconds) in systems.iter_mut().zip(&mut seconds) {

@@ -19,7 +19,7 @@ The input is gensort-style records of 100 bytes with random ten-character keys,\
 in the page cache. Kontiki has two slots of 256 MiB and the default\n\
 `--split-size`, GNU sort runs with `--parallel=2 -S 512M` in the C locale, and\n\
 Spark has a 2 GiB heap. Only Kontiki syncs its output. All three run in every\n\
-round, because the first is often slower than the rest.";
+round.";
 
 const SPARK: &str = r"
 import sys, time
