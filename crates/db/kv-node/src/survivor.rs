@@ -333,6 +333,7 @@ fn stage(
             dir: into.to_path_buf(),
         });
     }
+    let into = &copy::replaceable(into)?;
     let mut name = into.file_name().unwrap_or_default().to_owned();
     name.push(".part");
     let staged = into.with_file_name(name);

@@ -100,7 +100,12 @@ async fn a_survivor_becomes_a_cluster_of_its_own() {
     assert!(errors.contains("holds no node's data"), "{errors}");
     assert!(!into.exists());
 
+    // The target is a link to an empty directory elsewhere.
+    let disk = directory.path().join("disk");
+    fs::create_dir(&disk).unwrap();
+    std::os::unix::fs::symlink(&disk, &into).unwrap();
     let (out, errors) = kontiki(&["recover", text(&one), "--into", text(&into)], 0);
+    assert!(disk.join("engine").exists());
     assert!(
         errors.contains("WARNING: WRITES MAY BE MISSING"),
         "{errors}"

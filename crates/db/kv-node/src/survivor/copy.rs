@@ -2,7 +2,8 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use super::SurvivorError;
 
@@ -20,6 +21,20 @@ pub(super) fn is_free(dir: &Path) -> bool {
         Ok(mut names) => names.next().is_none(),
         Err(error) => error.kind() == ErrorKind::NotFound,
     }
+}
+
+/// The path, without symbolic links, at which a rename can replace an empty directory.
+pub(super) fn replaceable(dir: &Path) -> Result<PathBuf, SurvivorError> {
+    let real = match dir.canonicalize() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(dir.to_path_buf()),
+        real => real.map_err(failed("read", dir))?,
+    };
+    let metadata = |path: &Path| fs::metadata(path).map_err(failed("read", path));
+    if metadata(&real)?.dev() != metadata(&real.join(".."))?.dev() {
+        let reason = io::Error::other("it is a mount point; name a new directory inside it");
+        return Err(failed("replace", dir)(reason));
+    }
+    Ok(real)
 }
 
 /// Removes a directory, if it exists.
