@@ -82,12 +82,9 @@ impl Database {
         drop(pushes.take());
         let registration = self.home.replica.waiters.on_grant(grant, pushes);
         loop {
+            // The last attempt does not wait, and so leaves the queue. A release would also free a
+            // lock that the owner has acquired meanwhile, with a retry at another node.
             let left = until.since(clock::now());
-            if left.is_zero() && !wait.is_zero() {
-                // A grant that arrived just now passes to the next waiter.
-                self.release_lock(name, Claimant::Owner(owner)).await?;
-                return Ok(None);
-            }
             let acquire = LockCommand::Acquire {
                 name,
                 owner,

@@ -117,7 +117,12 @@ impl Connection {
             (Control::Discard, false) => "ERR DISCARD without MULTI",
             (Control::Multi, true) => "ERR MULTI calls can not be nested",
             (Control::Watch, _) => "ERR WATCH inside MULTI is not allowed",
-            (Control::Lock, _) => "ERR KONTIKI.LOCK inside MULTI is not allowed: it may wait",
+            (Control::Lock, _) => {
+                // The other commands must not run without the lock.
+                let text = "ERR KONTIKI.LOCK inside MULTI is not allowed: it may wait";
+                self.refuse(CommandError::fixed(text));
+                return None;
+            }
             // The other control commands are handled elsewhere.
             _ => return None,
         };

@@ -51,6 +51,20 @@ async fn bitfield_needs_permission_to_write_only_if_it_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lock_inside_multi_aborts_the_transaction() {
+    let node = Frontends::open().await;
+    expect(
+        &mut node.connect(),
+        "MULTI => +OK
+         KONTIKI.LOCK l me 1000 => -ERR KONTIKI.LOCK inside MULTI is not allowed: it may wait
+         SET a 1 => +QUEUED
+         EXEC => -EXECABORT Transaction discarded because of previous errors.
+         EXISTS a => :0",
+    );
+    node.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_patterns_of_sort_need_permission_to_read_every_key() {
     let node = Frontends::open().await;
     expect(

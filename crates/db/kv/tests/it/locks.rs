@@ -425,3 +425,21 @@ async fn services_hold_locks_of_their_store() {
     }
     frontends.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_that_times_out_leaves_the_queue_but_never_releases_the_lock() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(cluster.leader().await);
+    let (database, ttl) = (handle.database(), Duration::from_secs(600));
+    let acquire = async |owner: &[u8], wait| database.acquire_lock(b"l", owner, ttl, wait).await;
+    let token = acquire(b"a", Duration::from_secs(30))
+        .await
+        .unwrap()
+        .unwrap();
+    // An earlier call of the holder, whose wait ended while its node was paused.
+    let late = acquire(b"a", Duration::from_nanos(1)).await;
+    assert_eq!(late, Ok(Some(token)));
+    assert_eq!(acquire(b"b", Duration::from_millis(20)).await, Ok(None));
+    let held = database.view().lock(b"l").unwrap();
+    assert_eq!((held.token, held.waiting), (token, 0));
+}
