@@ -17,7 +17,7 @@ use kv_node::push::Waiting;
 use push_core::{BlockingCommand, PopSession, Wanted};
 use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::auth::{allows, explain};
 use super::notices::revoke;
@@ -32,6 +32,9 @@ use crate::{limits, random};
 /// waits in the node until there is a new leader. Only refusals, such as overload, come at once.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
+
+/// A client that has closed its sending side is still served if the first probe is this quick.
+const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
 struct Wait {
@@ -86,7 +89,12 @@ impl Connection {
             session: core::mem::take(&mut self.pop_session),
             in_doubt: None,
         };
-        let outcome = match wait.attempt().await {
+        let first = match self.probe_while_connected(&wait).await? {
+            Some(Ok(probed)) => wait.take(probed).await,
+            Some(Err(error)) => Err(error),
+            None => return Ok(false),
+        };
+        let outcome = match first {
             Ok(Some(reply)) => Ok(Some(reply)),
             first => match self.wait(&mut wait, first.is_err(), deadline).await? {
                 Some(outcome) => outcome,
@@ -105,6 +113,15 @@ impl Connection {
             Err(error) => self.refuse(error),
         }
         Ok(true)
+    }
+
+    /// Runs the first probe, which may wait for a leader. `None` if the client has disconnected.
+    async fn probe_while_connected(&mut self, wait: &Wait) -> io::Result<Option<Attempt>> {
+        let mut probe = pin!(wait.probe());
+        match timeout(HALF_CLOSE_GRACE, probe.as_mut()).await {
+            Ok(probed) => Ok(Some(probed)),
+            Err(_) => self.block_on(probe).await,
+        }
     }
 
     /// `None` if the client has disconnected.
@@ -182,10 +199,31 @@ impl Wait {
     }
 
     async fn attempt(&mut self) -> Attempt {
-        let reply = match self.in_doubt.take() {
-            Some(batch) => Some(self.pop(batch, true).await?),
-            None => self.probe_and_take().await?,
+        if let Some(batch) = self.in_doubt.take() {
+            let reply = self.pop(batch, true).await?;
+            return Ok(self.served(Some(reply)));
+        }
+        let probed = self.probe().await?;
+        self.take(probed).await
+    }
+
+    /// Reads what the keys hold. `None` if the command needs no probe.
+    async fn probe(&self) -> Result<Option<Reply>, CommandError> {
+        let Some(probe) = self.blocking.probe() else {
+            return Ok(None);
         };
+        let database = self.frontend.handle.database();
+        settled(listing::read(database, &probe, None).await?).map(Some)
+    }
+
+    /// Completes an attempt after its probe.
+    async fn take(&mut self, probed: Option<Reply>) -> Attempt {
+        let reply = self.choose_and_take(probed).await?;
+        Ok(self.served(reply))
+    }
+
+    /// Keeps a reply only if it ends the command.
+    fn served(&mut self, reply: Option<Reply>) -> Option<Reply> {
         let reply = reply.filter(|reply| {
             let is_served = self.blocking.is_served(reply);
             // Another client was faster, but a later key may have an element.
@@ -195,16 +233,12 @@ impl Wait {
             is_served
         });
         self.blocking.found_nothing();
-        Ok(reply)
+        reply
     }
 
-    async fn probe_and_take(&mut self) -> Attempt {
+    async fn choose_and_take(&mut self, probed: Option<Reply>) -> Attempt {
         let (frontend, mut chosen) = (Arc::clone(&self.frontend), None);
         let database = frontend.handle.database();
-        let probed = match self.blocking.probe() {
-            Some(probe) => Some(settled(listing::read(database, &probe, None).await?)?),
-            None => None,
-        };
         if let Some(reply) = probed {
             match self.blocking.probed(reply) {
                 Ok(available) => chosen = self.waiting.choose(&available),

@@ -105,6 +105,28 @@ async fn two_pipelined_pops_get_two_pipelined_pushes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_leaves_while_there_is_no_leader_takes_nothing() {
+    let mut site = Site::of(3).await;
+    let [leader, other, last] = site.roles().await;
+    let mut producer = site.connect(last).await;
+    producer.write("RPUSH q job").await;
+    site.kill(leader);
+    site.kill(other);
+    let mut worker = site.connect(last).await;
+    worker.send("BLPOP q 0").await;
+    drop(worker);
+    let started = std::time::Instant::now();
+    producer.until("INFO commandstats", "cmdstat_blpop").await;
+    producer
+        .until("INFO clients", "connected_clients:1\r")
+        .await;
+    // The node has not waited for the probe to fail, after which a leader could have served it.
+    assert!(started.elapsed() < site.cluster.config(last).leader_wait);
+    site.cluster.start(other).await;
+    assert_eq!(producer.retry("LRANGE q 0 -1").await, "[job]");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_outlive_the_leader_and_dead_ones_take_nothing() {
     let mut site = Site::of(3).await;
     let [leader, other, last] = site.roles().await;
