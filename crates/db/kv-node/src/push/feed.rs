@@ -77,15 +77,22 @@ async fn follow_forever(home: &ReplicaHandle, mut has_gap: bool) {
                 hub.broker.invalidate_all();
             }
             hub.is_following.send_replace(true);
-            let error = loop {
+            loop {
                 match following.next().await {
                     Ok((group, piece)) => {
                         (piece.revisions.iter()).for_each(|it| deliver(hub, group, it));
                     }
-                    Err(error) => break error,
+                    Err(error) => {
+                        tracing::info!(
+                            "keyspace notifications may be lost, and caches are flushed: {error}"
+                        );
+                        if !following.skip_gap().await {
+                            break;
+                        }
+                        hub.broker.invalidate_all();
+                    }
                 }
-            };
-            tracing::info!("keyspace notifications may be lost, and caches are flushed: {error}");
+            }
             hub.is_following.send_replace(false);
             hub.broker.invalidate_all();
             has_gap = true;

@@ -29,6 +29,9 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The maximum number of migrations that are remembered.
 const LEFT_MAX: usize = 1_000;
 
+/// The most gaps that are skipped in a row.
+const GAPS_MAX: usize = 16;
+
 /// Why a stream of changes could not start or has ended.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FollowError {
@@ -82,6 +85,8 @@ pub struct Following {
     left: BTreeSet<u64>,
     /// A group that has ended, possibly with undelivered changes.
     ended: Option<GroupId>,
+    /// A group whose stream has ended at a gap in its history, and the revision after that gap.
+    gap: Option<(GroupId, LogIndex)>,
 }
 
 /// The state of one watched group.
@@ -168,6 +173,7 @@ impl Following {
             news,
             left: BTreeSet::new(),
             ended: None,
+            gap: None,
             handle,
         };
         if !following.handle.was_sharded() {
@@ -266,6 +272,10 @@ impl Following {
                             self.follow_elsewhere(id).await?;
                             continue;
                         }
+                        Err(FollowError::Watch(WatchError::Gone(gone))) => {
+                            self.gap = Some((id, gone.first));
+                            return Err(WatchError::Gone(gone).into());
+                        }
                         batch => batch?,
                     };
                     if let Some(group) = self.groups.get_mut(&id) {
@@ -279,6 +289,22 @@ impl Following {
                 }
             }
         }
+    }
+
+    /// Resumes after the gap in a group's history that [`Self::next`] reported. The other groups
+    /// lose nothing. Returns false after any other error.
+    pub(crate) async fn skip_gap(&mut self) -> bool {
+        let Some((group, mut first)) = self.gap.take() else {
+            return false;
+        };
+        // Each further flush moves the gap.
+        for _ in 0..GAPS_MAX {
+            match self.add(group, Some(first)).await {
+                Err(FollowError::Watch(WatchError::Gone(gone))) => first = gone.first,
+                added => return added.is_ok(),
+            }
+        }
+        false
     }
 
     /// Resumes a group's stream where it ended.

@@ -90,6 +90,25 @@ async fn every_node_hears_each_expiry_of_every_group_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_follow_a_flush_of_several_groups_fire_their_events() {
+    let site = Site::sharded().await;
+    let keys = site.key_per_group().await;
+    let mut writer = site.connect(n(2)).await;
+    writer.retry("CONFIG SET notify-keyspace-events E$").await;
+    // The first node has no replica of the third group.
+    let mut subscribers = [subscribe(&site, n(1)).await, subscribe(&site, n(2)).await];
+    for _ in 0..3 {
+        for key in &keys {
+            writer.write(&format!("SET {key} v")).await;
+        }
+        for subscriber in &mut subscribers {
+            hear(subscriber, &keys.each_ref().map(|key| ("set", &**key))).await;
+        }
+        writer.write("FLUSHALL").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_fire_once_across_a_failover_a_restart_and_a_new_group() {
     let mut site = Site::of(3).await;
     let [leader, other, last] = site.roles().await;
