@@ -153,6 +153,9 @@ fn advice(failed: &Failed) -> &'static str {
     if &*failed.reason == "LAST_ADMINISTRATOR" {
         return "make another administrator first, with `kontiki user add NAME --admin`";
     }
+    if &*failed.reason == "RESTORING" {
+        return "try again when the restore has finished";
+    }
     if &*failed.reason == "WRONG_TYPE" {
         return "use a Redis client: `redis-cli TYPE KEY` names the type, and HGETALL, LRANGE, \
                 SMEMBERS, ZRANGE or XRANGE reads it";

@@ -73,6 +73,11 @@ impl DataDir {
             .truncate(false)
             .write(true)
             .open(&lock_file)
+            // A recovery only reads, perhaps from a failing disk or a volume snapshot.
+            .or_else(|error| match error.kind() {
+                io::ErrorKind::ReadOnlyFilesystem => File::open(&lock_file),
+                _ => Err(error),
+            })
             .map_err(failed("open", &lock_file))?;
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Buf, Bytes};
-use engine::{Engine, EngineError, Waiting};
+use engine::{EngineError, Waiting};
 use stdx::{GroupId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -28,6 +28,7 @@ use tokio::time::timeout;
 use crate::error::ExecuteError;
 use crate::ids::random;
 use crate::node::handle::ReplicaHandle;
+use crate::node::replica::Replica;
 use crate::shards::state::with_data;
 
 /// Attempts at a write barrier that holds in all groups.
@@ -63,31 +64,32 @@ impl Source {
     /// All groups of a backup wait for each other, and there may be more of them than the runtime
     /// has blocking threads. So each gets a thread of its own.
     pub(crate) fn spawn(self, handle: &ReplicaHandle) {
-        let (engine, chunks) = (Arc::clone(&handle.replica.engine), self.chunks.clone());
+        let (replica, chunks) = (Arc::clone(&handle.replica), self.chunks.clone());
         let thread = std::thread::Builder::new().name("backup-group".to_owned());
-        if let Err(error) = thread.spawn(move || self.serve(&*engine)) {
+        if let Err(error) = thread.spawn(move || self.serve(&replica)) {
             drop(chunks.try_send(Err(format!("cannot start a thread: {error}").into())));
         }
     }
 
-    fn serve(self, engine: &dyn Engine) {
+    fn serve(self, replica: &Replica) {
         let Self {
             barrier,
             turn,
             chunks,
         } = self;
-        if let Err(error) = send(engine, &barrier, turn, &chunks) {
+        if let Err(error) = send(replica, &barrier, turn, &chunks) {
             drop(chunks.blocking_send(Err(error.to_string().into())));
         }
     }
 }
 
 fn send(
-    engine: &dyn Engine,
+    replica: &Replica,
     barrier: &[u8],
     turn: oneshot::Receiver<()>,
     chunks: &mpsc::Sender<Chunk>,
 ) -> Result<(), EngineError> {
+    let engine = &replica.engine;
     engine.checkpoint()?;
     let data_bytes = engine.stats().data_bytes.to_le_bytes();
     let about = Bytes::copy_from_slice(&data_bytes);
@@ -97,8 +99,11 @@ fn send(
     let began = Instant::now();
     let mut wait = |waiting| match waiting {
         Waiting::Ready => chunks.blocking_send(Ok(Bytes::new())).is_ok(),
-        // The engine writes no other checkpoint during this wait.
-        Waiting::Still => !chunks.is_closed() && began.elapsed() < BARRIER_WAIT_MAX,
+        // The engine writes no other checkpoint during this wait, and a retired replica never
+        // applies the barrier.
+        Waiting::Still => {
+            !chunks.is_closed() && !replica.is_retired() && began.elapsed() < BARRIER_WAIT_MAX
+        }
     };
     let Some(mut snapshot) = engine.snapshot_of_halt(barrier, &mut wait)? else {
         let text = "the write barrier was not reached in time, or a flush followed it";

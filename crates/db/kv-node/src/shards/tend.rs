@@ -168,7 +168,7 @@ fn is_at_rest(handle: &ReplicaHandle) -> bool {
         let group = known.configuration.groups.get(&handle.replica.group);
         group.is_none_or(|it| it.before.is_empty())
     });
-    is_placed && handle.view().sealed_restore().is_none()
+    is_placed && !handle.view().is_restoring()
 }
 
 /// Runs the next step of slot migration. Returns whether there may be more.
@@ -182,7 +182,8 @@ async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     }
     let slots = handle.view().slots().map(SlotSet::len);
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
-    let gives = known.givers.contains(&group);
+    // A restore would take the target for one of its groups, and abort.
+    let gives = known.givers.contains(&group) && !handle.view().is_restoring();
     lead(&MigrationSource(handle), &known.configuration, gives).await
 }
 

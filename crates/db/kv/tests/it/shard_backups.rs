@@ -315,6 +315,31 @@ async fn a_restore_into_several_groups_that_is_given_up_leaves_nothing() {
     settled(&handle).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_joins_during_a_restore_gets_its_slots_afterwards() {
+    let served = Served::start(1, 1).await;
+    let (client, handle) = (&served.client, served.handle());
+    for number in 0..100 {
+        set(&handle, &format!("key-{number}"), "value").await;
+    }
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    let backup = back_up(client).await;
+    assert_eq!(run(&handle, &Command::Clear).await, Reply::Ok);
+    backup.begin(client, 1).await;
+    let joining = change(&handle, |it| it.join(group(3), vec![n(1)]));
+    let restoring = async {
+        // Repeated steps span the start of the new group.
+        for records in backup.records.iter().cycle().take(200) {
+            let records = RestoreStep::Records(records.clone());
+            assert_eq!(step(client, 1, records).await.0, RestoreOutcome::Done);
+        }
+        step(client, 1, RestoreStep::End(backup.count)).await.0
+    };
+    assert_eq!(tokio::join!(joining, restoring).1, RestoreOutcome::Done);
+    assert!(!settled(&handle).await.held_by(group(3)).is_empty());
+    assert_eq!(count(&handle).await, Reply::Integer(100));
+}
+
 /// The coordinator of a restore may fail after all groups are sealed. Their leaders then find that
 /// no decision was recorded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
