@@ -6,7 +6,7 @@ use stdx::NodeId;
 use tokio::task::JoinSet;
 
 use super::{Client, Site, compare_with_redis};
-use crate::cluster::{n, within};
+use crate::cluster::{TestCluster, n, within};
 use crate::shards::{change, group};
 
 /// Sends a command on a new connection, and waits until it has blocked.
@@ -106,7 +106,15 @@ async fn two_pipelined_pops_get_two_pipelined_pushes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_leaves_while_there_is_no_leader_takes_nothing() {
-    let mut site = Site::of(3).await;
+    let mut cluster = TestCluster::new(3);
+    // A request waits for a leader for longer than the test does.
+    cluster.tune = |config| {
+        (config.leader_wait, config.read_timeout) = (testkit::DEADLINE * 2, testkit::DEADLINE * 2);
+    };
+    for id in [1, 2, 3].map(n) {
+        cluster.start(id).await;
+    }
+    let mut site = Site::around(cluster);
     let [leader, other, last] = site.roles().await;
     let mut producer = site.connect(last).await;
     producer.write("RPUSH q job").await;
@@ -115,13 +123,10 @@ async fn a_client_that_leaves_while_there_is_no_leader_takes_nothing() {
     let mut worker = site.connect(last).await;
     worker.send("BLPOP q 0").await;
     drop(worker);
-    let started = std::time::Instant::now();
     producer.until("INFO commandstats", "cmdstat_blpop").await;
     producer
         .until("INFO clients", "connected_clients:1\r")
         .await;
-    // The node has not waited for the probe to fail, after which a leader could have served it.
-    assert!(started.elapsed() < site.cluster.config(last).leader_wait);
     site.cluster.start(other).await;
     assert_eq!(producer.retry("LRANGE q 0 -1").await, "[job]");
 }
