@@ -109,6 +109,12 @@ pub trait Engine: Send + Sync {
     /// The keys recorded since the last call.
     fn take_touched(&self) -> Touched;
 
+    /// Those of the keys that expired while their slots were migrating, with their last versions.
+    /// It waits for the entry that is being applied, so the caller must not hold a view.
+    fn unreported_expiries<'k>(&self, _keys: &[&'k [u8]]) -> Vec<(&'k [u8], u64)> {
+        Vec::new()
+    }
+
     /// Passes the [`Effects`] of every later entry and snapshot to `subscriber`, once they are
     /// visible to views and in the history. It runs on the applying thread: it must be quick, and
     /// may call only [`Self::view`] and read [`Self::history`].

@@ -632,6 +632,12 @@ impl Engine for FjallEngine {
         self.apply_lock.lock().changes.take_touched()
     }
 
+    fn unreported_expiries<'k>(&self, keys: &[&'k [u8]]) -> Vec<(&'k [u8], u64)> {
+        let applying = self.apply_lock.lock();
+        let with_version = |key: &&'k [u8]| Some((*key, applying.changes.unreported_expiry(key)?));
+        keys.iter().filter_map(with_version).collect()
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         let state = self.state.read();
         let key = state.store.deadlines.earliest_ms();

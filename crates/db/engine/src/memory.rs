@@ -192,6 +192,12 @@ impl Engine for MemoryEngine {
         self.changes.lock().take_touched()
     }
 
+    fn unreported_expiries<'k>(&self, keys: &[&'k [u8]]) -> Vec<(&'k [u8], u64)> {
+        let changes = self.changes.lock();
+        let with_version = |key: &&'k [u8]| Some((*key, changes.unreported_expiry(key)?));
+        keys.iter().filter_map(with_version).collect()
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         let state = self.state.read();
         let deadlines = &state.records.deadlines;

@@ -338,6 +338,12 @@ impl Recording {
         });
     }
 
+    /// The last version of a key whose expiry is not reported yet, because its slot is migrating.
+    #[must_use]
+    pub fn unreported_expiry(&self, key: &[u8]) -> Option<u64> {
+        self.late.get(key).copied()
+    }
+
     /// The keys recorded since the last call.
     pub fn take_touched(&mut self) -> Touched {
         let Some(touched) = &mut self.touched else {

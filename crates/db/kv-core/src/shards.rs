@@ -49,6 +49,13 @@ const PARALLEL: u8 = 0xff;
 /// The most parts of a parallel commit: its id has two bytes for each.
 pub const PARALLEL_PARTS_MAX: usize = (PART_NAME_BYTES_MAX - UNIQUE_BYTES - 1) / 2;
 
+/// The `now_ms` of a [`ShiftStep::Records`] without records, whose `gone` keys expired in the source
+/// while their slots were frozen. The source has not reported that, so the target does.
+///
+/// The step before it, in the same entry, stores a placeholder with each key's version. A release
+/// that does not know this value deletes the placeholders silently, which gives the same state.
+pub const EXPIRED_WHILE_FROZEN: u64 = u64::MAX;
+
 /// A step of a slot migration.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Shift<'a> {

@@ -21,7 +21,7 @@ use crate::effects::Effect;
 use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
-use crate::shards::{HeldPart, Phase, Shift, ShiftStep, Underway};
+use crate::shards::{EXPIRED_WHILE_FROZEN, HeldPart, Phase, Shift, ShiftStep, Underway};
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::Table;
@@ -313,6 +313,19 @@ fn for_each_key<'a>(part: &Transaction<'a>, mut see: impl FnMut(&'a [u8])) {
     commands.for_each(|command| command.for_each_key(&mut see));
 }
 
+/// Removes the keys that a migration's source no longer has.
+fn remove_gone<T: Table>(table: &mut T, keys: &[&[u8]], as_expired: bool) -> Result<(), T::Error> {
+    for key in keys {
+        let key = table.key(key);
+        if as_expired && table.get(key)?.is_some() {
+            table.expire_key(key)?;
+        } else {
+            table.remove(key)?;
+        }
+    }
+    Ok(())
+}
+
 const fn done(is_done: bool) -> Reply {
     if is_done { Reply::Ok } else { Reply::Nil }
 }
@@ -514,10 +527,7 @@ impl StateMachine {
                     return Ok(Reply::Nil);
                 };
                 participation.round = *round;
-                for key in gone {
-                    let key = table.key(key);
-                    table.remove(key)?;
-                }
+                remove_gone(table, gone, *now_ms == EXPIRED_WHILE_FROZEN)?;
                 self.take_in(table, *now_ms, records)?;
                 Reply::Ok
             }

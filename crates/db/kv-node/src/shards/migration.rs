@@ -4,10 +4,10 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use engine::{Bookmark, Exported};
-use kv_core::layout::split_records;
+use kv_core::layout::{put_record, split_records};
 use kv_core::limits::BATCH_BYTES_MAX;
-use kv_core::shards::{Shift, ShiftStep};
-use kv_core::{Batch, Command, Reply, ReplyError, SlotSet};
+use kv_core::shards::{EXPIRED_WHILE_FROZEN, Shift, ShiftStep};
+use kv_core::{Batch, Command, Kind, Meta, Reply, ReplyError, SlotSet};
 use parking_lot::Mutex;
 use shard_core::{Configuration, Handover, Hands};
 use stdx::GroupId;
@@ -161,14 +161,34 @@ impl Hands for Migration<'_> {
         });
         let count = few.count();
         let exported = view.export_keys(keys[..count].iter().map(|key| &**key));
-        let (exported, gone) = exported.map_err(|error| failed(&error))?;
+        drop(view);
+        let (mut exported, gone) = exported.map_err(|error| failed(&error))?;
+        let expired = self.handle.replica.engine.unreported_expiries(&gone);
+        for &(key, version) in &expired {
+            let placeholder = Meta {
+                kind: Kind::String,
+                version,
+                expires_ms: 0,
+            };
+            put_record(&mut exported.records, key, placeholder, b"");
+        }
         let step = ShiftStep::Records {
             round,
             now_ms,
             records: &exported.records,
             gone,
         };
-        Ok((batch_of(id, step), count))
+        let mut batch = batch_of(id, step);
+        if !expired.is_empty() {
+            let step = ShiftStep::Records {
+                round,
+                now_ms: EXPIRED_WHILE_FROZEN,
+                records: &[],
+                gone: expired.iter().map(|(key, _)| *key).collect(),
+            };
+            batch.append(&batch_of(id, step));
+        }
+        Ok((batch, count))
     }
 
     fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)> {

@@ -1,13 +1,13 @@
 //! Watches of several groups deliver every change of a key once and in order, across migrations and
 //! node failures.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kv::client::{Change, Client, Options, Watch, change};
 use kv::node::{ExecuteError, Handle};
-use kv_core::{Batch, Command, Once, Reply, ReplyError, RequestName};
+use kv_core::{Batch, Command, Deadline, Expiry, Once, Put, Reply, ReplyError, RequestName};
 use kv_proto::kv::v1 as pb;
 use kv_proto::kv::v1::kv_client::KvClient;
 use tokio::task::JoinSet;
@@ -79,6 +79,59 @@ fn learn(changes: &[Change], known: &mut BTreeMap<String, u64>) {
         let last = known.entry(key.clone()).or_insert(0);
         assert_eq!(value, (*last + 1).to_string(), "{key} was {last}");
         *last += 1;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_expires_during_a_cut_over_is_reported_once() {
+    let mut cluster = TestCluster::started(1).await;
+    let _frontends: Vec<_> = cluster.nodes.values_mut().map(open).collect();
+    let client = Client::new(&Options::new([cluster.address(n(1)).to_owned()])).unwrap();
+    let handle = cluster.handle(n(1));
+    change_groups(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    let mut watch = client.watch("", None);
+    within("the begin", watch.next()).await.unwrap();
+    let stop = AtomicBool::new(false);
+    let writing = async {
+        let mut written = 0;
+        while !stop.load(Ordering::Relaxed) {
+            let mut batch = Batch::new();
+            // A key expires in every millisecond of a cut-over, and many were never copied.
+            for millis in 1..=40 {
+                written += 1;
+                batch.push(&Command::Put(Put {
+                    expiry: Expiry::Set(Deadline::After(millis)),
+                    ..Put::new(format!("{{foo}}{written}").as_bytes(), b"value")
+                }));
+            }
+            let replies = within("a write", handle.database().execute(batch)).await;
+            assert_eq!(replies.unwrap(), vec![Reply::Ok; 40]);
+        }
+        written
+    };
+    let moving = async {
+        let slots = [kv_core::hash_slot(b"foo")].into_iter().collect();
+        for to in [1, 2].repeat(5) {
+            change_groups(&handle, |it| it.assign(&slots, group(to))).await;
+        }
+        stop.store(true, Ordering::Relaxed);
+    };
+    let (written, ()) = tokio::join!(writing, moving);
+    let (mut alive, mut expired) = (BTreeSet::new(), 0);
+    let deadline = tokio::time::Instant::now() + testkit::DEADLINE;
+    while expired < written {
+        let answer = tokio::time::timeout_at(deadline, watch.next()).await;
+        let answer = answer.unwrap_or_else(|_| panic!("never reported as expired: {alive:?}"));
+        for change in answer.unwrap().changes {
+            if change.r#type() == change::Type::Put {
+                assert_eq!(change.value, "value");
+                assert!(alive.insert(change.key));
+            } else {
+                assert_eq!(change.r#type(), change::Type::Expire);
+                assert!(alive.remove(&change.key), "{change:?}");
+                expired += 1;
+            }
+        }
     }
 }
 
