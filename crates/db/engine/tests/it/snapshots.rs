@@ -99,7 +99,7 @@ fn read_while_writing(options: Options) {
         }
     }
     let mut clear = Batch::new();
-    clear.push(&kv_core::Command::Clear);
+    clear.push(&Command::Clear);
     let mut entry = payload(&[]);
     entry.extend_from_slice(clear.bytes());
     engine

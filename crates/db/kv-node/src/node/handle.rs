@@ -310,7 +310,7 @@ impl ReplicaHandle {
     }
 
     /// Whether this node is a follower that cannot write its log, and so applies nothing more.
-    fn is_left_behind(&self) -> bool {
+    pub(crate) fn is_left_behind(&self) -> bool {
         let replica = &*self.replica;
         let hangs =
             |since| clock::now().since(since) >= replica.node.config.raft.disk_stall_timeout;

@@ -152,11 +152,12 @@ impl ReplicaHandle {
         }
     }
 
-    /// Runs a batch at the local replica. `None` if there is none, or if the group moved away
-    /// before executing anything.
+    /// Runs a batch at the local replica. `None` if there is none, if the group moved away before
+    /// executing anything, or if only another replica is current enough for a read.
     async fn ask_near(&self, group: GroupId, batch: &mut Batch) -> Option<Outcome> {
         let handle = self.near(group)?;
-        let outcome = if batch.is_read_only() {
+        let is_read_only = batch.is_read_only();
+        let outcome = if is_read_only {
             Box::pin(handle.answer(batch)).await
         } else {
             handle.execute_in_place(batch).await
@@ -165,8 +166,9 @@ impl ReplicaHandle {
             outcome,
             Err(ExecuteError::NoLeader { .. } | ExecuteError::ShuttingDown)
         );
-        let has_left = is_refused && handle.replica.is_retired() && !batch.is_empty();
-        (!has_left).then_some(outcome)
+        let is_unfit = || handle.replica.is_retired() || is_read_only && handle.is_left_behind();
+        let goes_elsewhere = is_refused && is_unfit() && !batch.is_empty();
+        (!goes_elsewhere).then_some(outcome)
     }
 
     /// The local replica, if it is usable. During a membership change it may be one that is leaving

@@ -10,9 +10,9 @@ use kv_core::{Batch, Command, Put, Reply};
 use stdx::ByteSize;
 
 use super::{Ledger, fill_up, on_memory_disks};
-use crate::cluster::{TestCluster, n, within, write};
+use crate::cluster::{TestCluster, n, put, within, write};
 use crate::frontends::Client;
-use crate::shards::{change, group, set};
+use crate::shards::{change, group, set, settled};
 
 /// The first node's disk counts as full.
 fn first_is_full(config: &mut Config) {
@@ -122,6 +122,43 @@ async fn a_follower_whose_log_is_full_answers_reads_and_passes_writes_on() {
     ledger.check(&handle).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_several_groups_whose_log_is_full_forwards_reads() {
+    let cluster = on_memory_disks(3, |_| {}).await;
+    let leader = cluster.leader().await;
+    let full = n(leader.get() % 3 + 1);
+    let (writer, handle) = (cluster.handle(leader), cluster.handle(full));
+    change(&writer, |it| it.join(group(2), vec![n(1), n(2), n(3)])).await;
+    settled(&handle).await;
+    fill_up(&cluster.disks[&full]);
+    let value = "v".repeat(64 << 10);
+    within("a full log", async {
+        while !handle.monitor().status().disk.full {
+            // A write may fail while the full node transfers the leadership of a group.
+            let _outcome = writer.database().execute(put("filler", &value)).await;
+        }
+    })
+    .await;
+    let options = Options {
+        listen: "127.0.0.1:0".to_owned(),
+        threads: NonZeroUsize::MIN,
+        ..Options::default()
+    };
+    let frontend = RespServer::start(handle.clone(), &options).unwrap();
+    let mut client = Client::connect(frontend.local_addr());
+    // The keys are in different groups.
+    for key in ["a", "b"] {
+        testkit::eventually("a write", || {
+            client.line(&format!("SET {key} new")) == "+OK"
+        });
+        assert_eq!(client.line(&format!("GET {key}")), "$3 new");
+    }
+    assert_eq!(client.line("MGET a b"), "*2 $3 new $3 new");
+    assert_eq!(client.line("DBSIZE"), ":3");
+    assert_eq!(client.line("KEYS a"), "*1 $1 a");
+    within("the frontend's end", frontend.shutdown()).await;
+}
+
 #[tokio::test]
 async fn a_log_that_is_full_of_overwritten_values_gives_them_back() {
     let cluster = on_memory_disks(1, |config| {
@@ -139,7 +176,7 @@ async fn a_log_that_is_full_of_overwritten_values_gives_them_back() {
     let mut written = 0;
     within("writes of many times the disk", async {
         while written < 60 {
-            let batch = crate::cluster::put("key", &value);
+            let batch = put("key", &value);
             written += u32::from(handle.database().execute(batch).await.is_ok());
         }
     })
