@@ -156,7 +156,7 @@ impl Sending {
             }
             let mut data = Vec::with_capacity(CHUNK_BYTES);
             let read = snapshot.append_to(&mut data, CHUNK_BYTES);
-            read.map_err(|error| Status::internal(format!("storage failed: {error}")))?;
+            read.map_err(|error| refuse(&EngineError::SnapshotRead(error)))?;
             if data.is_empty() {
                 return Ok(());
             }

@@ -6,6 +6,7 @@ use kv_node::node::{AdminError, ExecuteError, Handle, LockError, ReadError};
 use kv_proto::reason::{
     FENCED, LEADER_KEY, OUTCOME_KEY, OUTCOME_REJECTED, OUTCOME_UNKNOWN, failed,
 };
+use stdx::error::chain;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
@@ -92,7 +93,8 @@ pub(super) fn of_lock(error: LockError, handle: &Handle) -> Status {
 
 /// Converts a storage error, which was already logged at its source.
 pub(super) fn of_engine(error: &EngineError) -> Status {
-    Status::internal(format!("storage failed: {error}"))
+    let causes: Vec<_> = chain(error).map(ToString::to_string).collect();
+    Status::internal(format!("storage failed: {}", causes.join(": ")))
 }
 
 /// Refuses an operation that needs all data in one group if the cluster is sharded.

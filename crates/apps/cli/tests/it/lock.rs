@@ -118,11 +118,11 @@ fn a_command_runs_while_the_lock_is_held_and_its_exit_code_comes_back() {
         (&["lock", &long, "--", "true"][..], "1 to 1024 bytes"),
         (
             &["lock", "l", "--ttl", "0s", "--", "true"],
-            "100 ms to 24 hours",
+            "between 100 ms and 24 hours",
         ),
         (
             &["lock", "l", "--ttl", "31536000s", "--", "true"],
-            "100 ms to 24 hours",
+            "between 100 ms and 24 hours",
         ),
     ] {
         let (code, _, errors) = shell.run(words);

@@ -68,7 +68,7 @@ pub fn check_ttl(ttl_ms: u64) -> Result<(), String> {
     if (LOCK_TTL_MS_MIN..=LOCK_TTL_MS_MAX).contains(&ttl_ms) {
         return Ok(());
     }
-    Err("a lock is taken for 100 ms to 24 hours, and renewed for longer".to_owned())
+    Err("the time to live of a lock must be between 100 ms and 24 hours".to_owned())
 }
 
 fn check_length(&Text(what, bytes_max): &Text, bytes: &[u8]) -> Result<(), String> {

@@ -41,7 +41,10 @@ impl ReplicaHandle {
     ) -> Result<Reply, ExecuteError> {
         match step {
             RestoreStep::Begin { state } | RestoreStep::Join { state } => {
-                self.begin_restore(id, state).await
+                // If it were cancelled with the request, only some groups would refuse writes.
+                let (handle, state) = (self.clone(), state.to_vec());
+                let begun = tokio::spawn(async move { handle.begin_restore(id, &state).await });
+                begun.await.unwrap_or(Err(ExecuteError::Unknown))
             }
             RestoreStep::Records { records } => self.bring_records(id, records).await,
             RestoreStep::Seal | RestoreStep::End { .. } | RestoreStep::Abandon => {
@@ -105,6 +108,11 @@ impl ReplicaHandle {
                     return Ok(if has_keys { refusal } else { Reply::Nil });
                 }
             }
+        }
+        if self.decided_restore(&decision_record(id)).await? == Some(false) {
+            // The client abandoned it before the last group had joined.
+            self.end_restore(id, None).await?;
+            return Ok(Reply::Nil);
         }
         self.forget_decisions(id).await?;
         Ok(Reply::Ok)

@@ -254,8 +254,11 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
             wanted("", 1_000, 0),
             "the owner of a lock has 1 to 256 bytes",
         ),
-        (wanted("a", 0, 0), "100 ms to 24 hours"),
-        (wanted("a", 365 * 86_400_000, 0), "100 ms to 24 hours"),
+        (wanted("a", 0, 0), "between 100 ms and 24 hours"),
+        (
+            wanted("a", 365 * 86_400_000, 0),
+            "between 100 ms and 24 hours",
+        ),
     ] {
         let status = raw.acquire(request).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
@@ -351,7 +354,7 @@ async fn redis_clients_have_locks_and_fences() {
     for (line, why) in [
         (
             "KONTIKI.LOCK l me 0",
-            "-ERR a lock is taken for 100 ms to 24 hours, and renewed for longer",
+            "-ERR the time to live of a lock must be between 100 ms and 24 hours",
         ),
         (
             "KONTIKI.LOCK l me x",

@@ -290,6 +290,11 @@ async fn a_restore_into_several_groups_that_is_given_up_leaves_nothing() {
     set(&handle, "key-1", "between").await;
     assert_eq!(count(&handle).await, Reply::Integer(1));
     assert_eq!(run(&handle, &Command::Clear).await, Reply::Ok);
+    // An interrupted client's last step may overtake its first.
+    step(client, 9, abandon()).await;
+    let late = RestoreStep::Begin(backup.state.clone());
+    assert_eq!(step(client, 9, late).await.0, RestoreOutcome::GivenUp);
+    assert_eq!(run(&handle, &Command::Clear).await, Reply::Ok);
     // A new restore supersedes the unfinished one.
     backup.begin(client, 2).await;
     backup.begin(client, 3).await;
