@@ -33,7 +33,8 @@ pub struct LockOptions {
     /// The longest wait for the lock; zero does not wait.
     pub wait: Duration,
     /// The owner's id: up to 256 bytes, shown when the lock is inspected. It must be unique,
-    /// because acquiring is reentrant for the same owner. `None`: a random id for each acquisition.
+    /// because acquiring is reentrant for the same owner, and a cancelled or failed acquisition
+    /// releases its owner's lock in the background. `None`: a random id for each acquisition.
     pub owner: Option<Bytes>,
 }
 

@@ -45,7 +45,8 @@ pub enum LockError {
 
 impl Database {
     /// Acquires a lock, waiting at most `wait`. Returns its fencing token, or `None` on timeout.
-    /// The same owner may retry at any node, and keeps the lock or its place in the queue.
+    /// The same owner may retry at any node, and keeps the lock. It keeps its place in the queue
+    /// until one of its calls times out.
     ///
     /// # Errors
     ///
@@ -81,7 +82,16 @@ impl Database {
         // Left over from an earlier wait of the same connection.
         drop(pushes.take());
         let registration = self.home.replica.waiters.on_grant(grant, pushes);
+        let mut is_repeat = false;
         loop {
+            // If this node was paused, the owner may hold the lock through a retry and have
+            // extended it. Acquiring it again would restart the shorter time to live.
+            if core::mem::replace(&mut is_repeat, true)
+                && self.read_barrier().await.is_ok()
+                && let Turn::Holds(token) = self.view().turn(name, owner)
+            {
+                return Ok(Some(token));
+            }
             // The last attempt does not wait, and so leaves the queue. A release would also free a
             // lock that the owner has acquired meanwhile, with a retry at another node.
             let left = until.since(clock::now());

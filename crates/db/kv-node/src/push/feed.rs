@@ -86,9 +86,11 @@ async fn follow_forever(home: &ReplicaHandle, mut has_gap: bool) {
                         tracing::info!(
                             "keyspace notifications may be lost, and caches are flushed: {error}"
                         );
+                        hub.broker.invalidate_all();
                         if !following.skip_gap().await {
                             break;
                         }
+                        // The gap may have grown meanwhile.
                         hub.broker.invalidate_all();
                     }
                 }

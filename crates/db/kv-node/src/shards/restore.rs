@@ -28,8 +28,11 @@ use crate::shards::state::with_data;
 /// The decision record's value for an aborted restore.
 const GIVEN_UP: &[u8] = b"0";
 
-/// A group that has been sealed for this long looks up the decision, and aborts if there is none.
-/// It outlasts an election in a group that is not sealed yet.
+/// A group that has been sealed for this long looks up the decision.
+const LOOKUP_AFTER: Duration = Duration::from_secs(1);
+
+/// It aborts the restore if there is none by this time, which outlasts an election in a group that
+/// is not sealed yet.
 const SEALED_MAX: Duration = Duration::from_secs(10);
 
 impl ReplicaHandle {
@@ -84,6 +87,11 @@ impl ReplicaHandle {
         let mut backoff = Backoff::new(self.node().config.leader_wait);
         let mut joined = Vec::new();
         loop {
+            if self.decided_restore(&decision_record(id)).await? == Some(false) {
+                // The client has abandoned it, perhaps before the last group joined.
+                self.end_restore(id, None).await?;
+                return Ok(Reply::Nil);
+            }
             let groups = with_data(&self.certain_shards().await?.configuration);
             let Some(group) = groups.iter().find(|group| !joined.contains(*group)) else {
                 break;
@@ -108,11 +116,6 @@ impl ReplicaHandle {
                     return Ok(if has_keys { refusal } else { Reply::Nil });
                 }
             }
-        }
-        if self.decided_restore(&decision_record(id)).await? == Some(false) {
-            // The client abandoned it before the last group had joined.
-            self.end_restore(id, None).await?;
-            return Ok(Reply::Nil);
         }
         self.forget_decisions(id).await?;
         Ok(Reply::Ok)
@@ -303,8 +306,14 @@ impl Sealed {
         };
         match self.0 {
             Some((known, since)) if known == id => {
-                if since.elapsed() >= SEALED_MAX {
-                    let is_restored = handle.decide_restore(id, GIVEN_UP).await?;
+                let decision = match since.elapsed() {
+                    sealed_for if sealed_for < LOOKUP_AFTER => None,
+                    sealed_for if sealed_for < SEALED_MAX => {
+                        handle.decided_restore(&decision_record(id)).await?
+                    }
+                    _ => Some(handle.decide_restore(id, GIVEN_UP).await?),
+                };
+                if let Some(is_restored) = decision {
                     let group = handle.replica.group;
                     handle.conclude_restore(group, id, is_restored).await?;
                 }

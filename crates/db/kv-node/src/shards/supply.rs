@@ -230,7 +230,10 @@ impl ReplicaHandle {
             for supply in &mut supplies {
                 supply.ready().await?;
             }
-            if !self.run_barrier(&barrier, &groups).await? {
+            // If it were cancelled with the request, writes would wait for the barrier's timeout.
+            let (handle, halted) = (self.clone(), groups.clone());
+            let held = tokio::spawn(async move { handle.run_barrier(&barrier, &halted).await });
+            if !held.await.unwrap_or(Err(ExecuteError::Unknown))? {
                 continue;
             }
             // Slots may have moved to a group that joined during the checkpoints.
