@@ -60,10 +60,12 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .open(self.path(name))?;
+        let path = self.path(name);
+        let file = match File::options().read(true).write(true).open(&path) {
+            // Such a log can still be checked and copied. Writing to it fails at its lock.
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => File::open(&path),
+            opened => opened,
+        }?;
         Ok(Arc::new(RealFile { file }))
     }
 
