@@ -146,6 +146,12 @@ pub struct Note {
 }
 
 impl Note {
+    /// The size of its key and both values.
+    pub(crate) fn bytes(&self) -> usize {
+        let length = |entry: &Entry| entry.value.as_ref().map_or(0, Bytes::len);
+        self.key.name.len() + length(&self.winner) + length(&self.loser)
+    }
+
     fn write(&self, writer: &mut Writer) {
         let change = |entry: &Entry| Change::new(self.key.clone(), entry.clone());
         writer.changes(&[change(&self.winner), change(&self.loser)]);

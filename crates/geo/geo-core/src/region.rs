@@ -68,6 +68,9 @@ const CORRECTION_STEP_MS: u64 = 250;
 /// The limit on recorded conflicts.
 const NOTES_MAX: usize = 1_000;
 
+/// The limit on the keys and values of remembered conflicts. One response lists them all.
+const NOTES_BYTES_MAX: usize = 8 << 20;
+
 /// A reading of the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
@@ -558,10 +561,13 @@ impl Region {
         if self.notes.iter().any(same) {
             return;
         }
-        if self.notes.len() == NOTES_MAX {
-            self.notes.pop_front();
-        }
         self.notes.push_back(note);
+        let mut bytes: usize = self.notes.iter().map(Note::bytes).sum();
+        while (self.notes.len() > NOTES_MAX || bytes > NOTES_BYTES_MAX)
+            && let Some(oldest) = self.notes.pop_front()
+        {
+            bytes -= oldest.bytes();
+        }
     }
 
     /// Runs timers. Call it at least every [`GAP`].

@@ -23,6 +23,10 @@ const ACK_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// The limit on conflicts queued for a peer.
 const NOTES_MAX: usize = 256;
 
+/// With this many bytes of conflicts queued, further ones are not reported. One packet carries them
+/// all, and one that the transport refuses for its size would be retransmitted forever.
+const NOTES_BYTES_MAX: usize = 1 << 20;
+
 /// A `--join` address.
 #[derive(Debug)]
 pub(super) struct Seed {
@@ -267,9 +271,7 @@ impl Peer {
 
     /// Queues a conflict for it.
     pub(super) fn tell(&mut self, note: &Note) {
-        if self.out.notes.len() < NOTES_MAX {
-            self.out.notes.push_back(note.clone());
-        }
+        queue_note(&mut self.out.notes, note);
     }
 
     /// Processes an acknowledgement.
@@ -370,8 +372,9 @@ impl Outgoing {
     /// Requeues the conflicts in unacknowledged packets, since nothing else repeats them.
     fn requeue_notes(&mut self) {
         for flight in &mut self.flights {
-            let room = NOTES_MAX.saturating_sub(self.notes.len());
-            self.notes.extend(flight.notes.drain(..).take(room));
+            for note in flight.notes.drain(..) {
+                queue_note(&mut self.notes, &note);
+            }
         }
     }
 
@@ -387,6 +390,13 @@ impl Outgoing {
     /// Whether it has acknowledged an incarnation's write at a position in the feed.
     pub(super) fn has_had(&self, position: u64, life: Life) -> bool {
         position <= self.settled && !self.left_out.contains(&life)
+    }
+}
+
+/// Queues a conflict for a peer, unless the queue is full.
+fn queue_note(notes: &mut VecDeque<Note>, note: &Note) {
+    if notes.len() < NOTES_MAX && notes.iter().map(Note::bytes).sum::<usize>() < NOTES_BYTES_MAX {
+        notes.push_back(note.clone());
     }
 }
 

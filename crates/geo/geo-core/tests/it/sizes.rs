@@ -31,6 +31,31 @@ fn traffic_exceeds_the_changes_by_at_most_half() {
     );
 }
 
+#[test]
+fn conflicts_of_large_values_keep_packets_and_their_list_small() {
+    let mut world = World::new(&["a", "b"]);
+    world.run(Duration::from_secs(3));
+    world.is_cut = true;
+    for number in 0..24 {
+        for region in ["a", "b"] {
+            let value = region.repeat(512 << 10);
+            world.put(region, &format!("k{number}"), Some(&value));
+        }
+    }
+    world.run(Duration::from_secs(5));
+    // Conflicts that are not acknowledged return to the queue.
+    (world.is_cut, world.deaf) = (false, Some("a"));
+    world.run(Duration::from_secs(5));
+    world.deaf = None;
+    world.run(Duration::from_secs(20));
+    assert!(world.pairs["a"].contents() == world.pairs["b"].contents());
+    assert!(world.largest_packet < 7 << 20, "{}", world.largest_packet);
+    for pair in world.pairs.values() {
+        let count = pair.region.notes().count();
+        assert!((1..8).contains(&count), "{count}");
+    }
+}
+
 /// Puts many keys in the first region; returns their size in bytes.
 fn put_many(world: &mut World, count: usize) -> usize {
     let mut changed = 0;
