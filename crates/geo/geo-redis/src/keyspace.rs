@@ -122,8 +122,8 @@ impl<'a> Keyspace<'a> {
         Ok(())
     }
 
-    /// Prepares to create a counter or set under a key that does not exist.
-    pub(crate) fn vacate(&mut self, key: &[u8]) {
+    /// Prepares to write to a key that does not exist, by dropping its expiry and whatever expired.
+    pub fn vacate(&mut self, key: &[u8]) {
         if !self.renew(key) && self.view().head(key).expiry.is_some() {
             self.persist(key);
         }

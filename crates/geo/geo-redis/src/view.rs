@@ -116,6 +116,12 @@ impl<'a> View<'a> {
         self.deadline(key).is_some_and(|it| it < self.now_ms)
     }
 
+    /// Whether a key has a deadline but does not exist: it has expired, or was emptied.
+    #[must_use]
+    pub fn has_stale_deadline(self, key: &[u8]) -> bool {
+        self.deadline(key).is_some() && !self.exists(key)
+    }
+
     /// Whether a key's value register must not be shown: the key has expired, or was renewed.
     #[must_use]
     pub fn hides_value(self, key: &[u8]) -> bool {

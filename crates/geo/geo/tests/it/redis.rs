@@ -193,6 +193,28 @@ async fn native_reads_do_not_show_what_a_renewed_key_held_before() {
 }
 
 #[tokio::test]
+async fn native_writes_start_a_new_key_after_expiry_or_deletion() {
+    go_virtual();
+    let region = start("eu", &[], None).await;
+    let (mut redis, client) = (Redis::of(&region).await, region.client(0));
+    redis
+        .ask("INCRBY n 5; EXPIRE n 1; SADD s old; EXPIRE s 1")
+        .await;
+    redis.ask("SET d 7 EX 100").await;
+    sleep(Duration::from_secs(2)).await;
+    client.put("n", "10").await.unwrap();
+    client.put("s", "text").await.unwrap();
+    for key in ["s", "d"] {
+        client.delete(key).await.unwrap();
+    }
+    let (counter, amount) = ("d".into(), 1);
+    let mut stub = client.stub().unwrap();
+    stub.add(pb::AddRequest { counter, amount }).await.unwrap();
+    let replies = redis.ask("GET n; TTL n; SMEMBERS s; GET d; TTL d").await;
+    assert_eq!(replies, "10; -1; []; 1; -1");
+}
+
+#[tokio::test]
 async fn a_slow_clock_stays_corrected_for_expiries_in_a_partition() {
     go_virtual();
     let regions = pair().await;

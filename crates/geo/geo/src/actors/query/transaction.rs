@@ -134,22 +134,30 @@ impl Query {
         (steps.flat_map(Step::changes)).for_each(|change| staged.push(change.clone()));
     }
 
-    /// Renews the expired counters and sets that native operations are about to add to.
+    /// Drops the stale deadlines of the keys that native operations are about to write. A counter or
+    /// set would inherit one, and a value would cancel it and so bring back what has expired.
     pub(super) fn renew_expired(
         &mut self,
         context: &Context<'_, QueryMessage>,
         operations: &[Operation],
     ) {
+        if !self.has_expiries() {
+            return;
+        }
+        let wall = (self.wall)();
         for operation in operations {
-            if let Operation::Add(key, _) | Operation::Member(key, ..) = operation
-                && self.is_expired(key)
+            if let Operation::Put(key, Some(_))
+            | Operation::Add(key, _)
+            | Operation::Member(key, ..) = operation
+                && View::new(&self.replica, wall).has_stale_deadline(key)
                 && self.refusal(Mode::Write).is_none()
             {
                 let Transactions {
                     staged, cursors, ..
                 } = &mut self.transactions;
-                let mut keys = Keyspace::new(&mut self.replica, staged, cursors, (self.wall)());
-                if keys.renew(key) {
+                let mut keys = Keyspace::new(&mut self.replica, staged, cursors, wall);
+                if keys.view().has_stale_deadline(key) {
+                    keys.vacate(key);
                     let changes = keys.into_changes();
                     self.log(context, changes, None);
                 }
