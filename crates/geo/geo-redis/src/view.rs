@@ -129,6 +129,18 @@ impl<'a> View<'a> {
         head.value.is_none() || head.is_expired(self.now_ms)
     }
 
+    /// Whether a counter has increments that are neither deleted nor expired.
+    #[must_use]
+    pub fn has_counter(self, key: &[u8]) -> bool {
+        !self.is_expired(key) && self.added(key).is_some()
+    }
+
+    /// Whether a set has members that have not expired.
+    #[must_use]
+    pub fn has_set(self, key: &[u8]) -> bool {
+        !self.is_expired(key) && self.members(key, None).next().is_some()
+    }
+
     /// A key's deadline in Unix milliseconds.
     pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
         self.get_expiry(key)?;

@@ -67,7 +67,7 @@ pub enum Operation {
 /// A kind of named value that consists of several keys.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Collection {
-    /// Counters that were ever added to.
+    /// Counters that were added to, and have not been deleted or expired since.
     Counters,
     /// Sets with at least one member.
     Sets,

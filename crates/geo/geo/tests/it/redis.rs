@@ -215,6 +215,27 @@ async fn native_writes_start_a_new_key_after_expiry_or_deletion() {
 }
 
 #[tokio::test]
+async fn names_leave_out_what_is_deleted_or_expired() {
+    go_virtual();
+    let region = start("eu", &[], None).await;
+    let (mut redis, client) = (Redis::of(&region).await, region.client(0));
+    let names = async |kind: pb::Kind| {
+        let mut request = pb::ListNamesRequest::default();
+        request.set_kind(kind);
+        let page = client.stub().unwrap().list_names(request).await;
+        page.unwrap().into_inner().names
+    };
+    redis.ask("INCR a; INCR b; DEL b; INCR c; DECR c").await;
+    assert_eq!(names(pb::Kind::Counter).await, ["a", "c"]);
+    redis
+        .ask("EXPIRE a 1; SADD s m; SADD t m; EXPIRE s 1")
+        .await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(names(pb::Kind::Counter).await, ["c"]);
+    assert_eq!(names(pb::Kind::Set).await, ["t"]);
+}
+
+#[tokio::test]
 async fn a_slow_clock_stays_corrected_for_expiries_in_a_partition() {
     go_virtual();
     let regions = pair().await;

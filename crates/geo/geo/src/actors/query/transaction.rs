@@ -9,7 +9,7 @@ use geo_redis::{Cursors, Keyspace, Staged, View};
 use tokio::sync::mpsc;
 
 use super::{Pending, QUEUED_BYTES_MAX, Step, UNSENT_MAX};
-use crate::actors::{Answer, Answers, Operation, Query, QueryMessage, Refusal};
+use crate::actors::{Answer, Answers, Collection, Operation, Query, QueryMessage, Refusal};
 
 /// A function that runs without interruption. Its writes are logged in one record.
 pub struct Transaction {
@@ -175,7 +175,8 @@ impl Query {
 
     /// Runs a native read, without the keys that have expired.
     pub(super) fn read_unexpired(&self, operation: Operation, session: &mut Session) -> Answer {
-        if !self.has_expiries() {
+        // A counter that a Redis client has deleted keeps its parts, with or without expiries.
+        if !self.has_expiries() && !matches!(operation, Operation::Names(..)) {
             return self.read(operation, session);
         }
         let view = View::new(&self.replica, (self.wall)());
@@ -197,6 +198,14 @@ impl Query {
                 let read =
                     |after| self.read(Operation::List(prefix.clone(), after, limit), session);
                 filtered_page(after, read, |key| !view.hides_value(key))
+            }
+            Operation::Names(collection, after) => {
+                let read = |after| self.read(Operation::Names(collection, after), session);
+                filtered_page(after, read, |name| match collection {
+                    Collection::Counters => view.has_counter(name),
+                    Collection::Sets => view.has_set(name),
+                    Collection::Accounts => true,
+                })
             }
             _ => self.read(operation, session),
         }
