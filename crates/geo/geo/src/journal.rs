@@ -415,6 +415,25 @@ mod tests {
         }
     }
 
+    fn checkpoint(disk: &Disk, record: &Record) {
+        disk.begin_checkpoint(disk.position());
+        assert!(disk.add_to_checkpoint(&record.encode()));
+        disk.end_checkpoint();
+        while disk.shared.is_writing_state.load(Ordering::Relaxed) {
+            thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn a_failed_checkpoint_frees_its_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, _) = open(dir.path(), 0).unwrap();
+        append(&disk, &record(1, "a"));
+        fs::create_dir(dir.path().join("state")).unwrap();
+        checkpoint(&disk, &record(1, "a"));
+        assert!(!dir.path().join("state.new").exists());
+    }
+
     #[test]
     fn a_failed_write_is_reported_while_it_is_recent() {
         let failures = Failures::default();
@@ -437,15 +456,10 @@ mod tests {
         let (disk, state) = reopen(dir.path(), disk);
         assert_eq!((state.table.len(), disk.position()), (2, 2));
 
-        disk.begin_checkpoint(disk.position());
         let mut whole = record(1, "a");
         whole.changes.extend(record(2, "b").changes);
         whole.known = state.known.clone();
-        assert!(disk.add_to_checkpoint(&whole.encode()));
-        disk.end_checkpoint();
-        while disk.shared.is_writing_state.load(Ordering::Relaxed) {
-            thread::yield_now();
-        }
+        checkpoint(&disk, &whole);
         append(&disk, &record(3, "c"));
         let (disk, again) = reopen(dir.path(), disk);
         assert_eq!((again.table.len(), disk.position()), (3, 3));

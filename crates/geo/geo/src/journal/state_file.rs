@@ -162,6 +162,8 @@ impl Writer {
             if let Err(error) = self.write(piece) {
                 tracing::warn!("cannot write a checkpoint, so the log keeps growing: {error}");
                 self.staged = None;
+                // On a full disk it holds the space that the log needs. It may not exist.
+                let _is_absent = fs::remove_file(self.dir.join(NAME_STAGED)).is_err();
                 shared.end_state(None);
             }
             if is_record {
