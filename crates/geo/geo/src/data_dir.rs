@@ -113,6 +113,12 @@ impl DataDir {
         self.write(&proof)
     }
 
+    /// Treats the directory as a copy from now on, with `random` as its new writer ID.
+    pub(crate) fn disprove(&mut self, random: u64) -> Result<(), JournalError> {
+        (self.is_proven, self.writer) = (false, random);
+        self.write("none")
+    }
+
     fn proof(&self) -> io::Result<String> {
         let file = fs::metadata(self.dir.join(PROOF_NAME))?;
         Ok(format!(

@@ -166,6 +166,14 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
     if let Some(group) = opened.groups.get(&GROUP) {
         (first, last) = (group.base.index.next(), group.last_index);
     }
+    if state_bytes == 0 && first > LogIndex::new(1) {
+        let why = "it is missing, and the log has only the writes since: put it back, or start \
+                   the region with an empty directory, and it resyncs from the other regions";
+        let missing = io::Error::new(io::ErrorKind::NotFound, why);
+        return Err(JournalError::io("read", &dir.join(state_file::NAME))(
+            missing,
+        ));
+    }
     let reader = opened.log.reader();
     let (mut next, mut log_bytes) = (first, 0);
     while next <= last {
@@ -404,13 +412,13 @@ mod tests {
         is_done.recv().unwrap().unwrap();
     }
 
-    fn reopen(dir: &Path, disk: Arc<Disk>) -> (Arc<Disk>, State) {
+    fn reopen(dir: &Path, disk: Arc<Disk>) -> Result<(Arc<Disk>, State), JournalError> {
         drop(disk);
         // The log's thread releases the lock when it ends.
         loop {
             match open(dir, 0) {
                 Err(JournalError::Log(wal::OpenError::InUse { .. })) => thread::yield_now(),
-                opened => return opened.unwrap(),
+                opened => return opened,
             }
         }
     }
@@ -435,6 +443,19 @@ mod tests {
     }
 
     #[test]
+    fn a_compacted_log_is_refused_without_its_checkpoint() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, _) = open(dir.path(), 0).unwrap();
+        append(&disk, &record(1, "a"));
+        // The position follows the receipt, so only a restart is sure to have it.
+        let (disk, _) = reopen(dir.path(), disk).unwrap();
+        checkpoint(&disk, &record(1, "a"));
+        fs::remove_file(dir.path().join("state")).unwrap();
+        let error = reopen(dir.path(), disk).map(drop).unwrap_err();
+        assert!(error.to_string().ends_with("state"), "{error}");
+    }
+
+    #[test]
     fn a_failed_write_is_reported_while_it_is_recent() {
         let failures = Failures::default();
         failures.note(&Err("no space left on device".into()));
@@ -453,7 +474,7 @@ mod tests {
         assert!(state.table.is_empty());
         append(&disk, &record(1, "a"));
         append(&disk, &record(2, "b"));
-        let (disk, state) = reopen(dir.path(), disk);
+        let (disk, state) = reopen(dir.path(), disk).unwrap();
         assert_eq!((state.table.len(), disk.position()), (2, 2));
 
         let mut whole = record(1, "a");
@@ -461,7 +482,7 @@ mod tests {
         whole.known = state.known.clone();
         checkpoint(&disk, &whole);
         append(&disk, &record(3, "c"));
-        let (disk, again) = reopen(dir.path(), disk);
+        let (disk, again) = reopen(dir.path(), disk).unwrap();
         assert_eq!((again.table.len(), disk.position()), (3, 3));
         assert_eq!(again.known.time(Origin::from_raw(9)), Time::of_millis(3));
 

@@ -459,8 +459,15 @@ async fn load(
     };
     let has_joins = !options.joins.is_empty();
     let opened = tokio::task::spawn_blocking(move || {
-        let data_dir = DataDir::open(&dir, &region, writer)??;
+        let mut data_dir = DataDir::open(&dir, &region, writer)??;
         let (disk, state) = journal::open(&dir, seed)?;
+        if data_dir.is_proven && disk.position() == 0 {
+            tracing::warn!(
+                "the log in {} is empty, so the region recovers as from a copy",
+                dir.display()
+            );
+            data_dir.disprove(writer)?;
+        }
         if !has_joins && !data_dir.is_proven && state.has_only_region(&region) {
             tracing::warn!(
                 "{} may be a copy, and knows no other region: it will spend as the only one. If \
@@ -589,5 +596,22 @@ async fn confirm(hub: ActorRef<HubMessage>, data_dir: DataDir) {
             return;
         }
         tokio::time::sleep(GAP * 5).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_directory_without_its_log_counts_as_a_copy() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |random| DataDir::open(dir.path(), "eu", random).unwrap().unwrap();
+        open(1).prove().unwrap();
+        let mut options = Options::new("eu", 0, 1);
+        options.data_dir = Some(dir.path().to_owned());
+        let data_dir = load(&options, 2, 0).await.unwrap().0.unwrap();
+        assert_eq!((data_dir.is_proven, data_dir.writer), (false, 2));
+        assert!(!open(3).is_proven);
     }
 }

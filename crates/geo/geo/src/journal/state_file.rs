@@ -20,7 +20,7 @@ use crate::journal::{Item, JournalError, Shared};
 
 /// The magic number. Its last byte is the version.
 const MAGIC: &[u8; 8] = b"KTGEO\0\0\x01";
-const NAME: &str = "state";
+pub(super) const NAME: &str = "state";
 const NAME_STAGED: &str = "state.new";
 
 /// The most memory reserved for a record before it is read: its length may be damaged.
