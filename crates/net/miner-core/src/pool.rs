@@ -370,10 +370,15 @@ impl Pool {
             .jobs
             .values()
             .filter(|job| job.is_waited_for_by(client));
-        if self.jobs.len() >= self.config.jobs_max
-            || of_client.count() >= self.config.client_jobs_max
-        {
+        if of_client.count() >= self.config.client_jobs_max {
             return Err(SubmitError::Full);
+        }
+        if self.jobs.len() >= self.config.jobs_max {
+            // A client that has missed its answer can have it computed again.
+            let answered = self.jobs.iter().filter(|(_, job)| job.answer.is_some());
+            let oldest = answered.min_by_key(|(_, job)| job.expires());
+            let (&oldest, _) = oldest.ok_or(SubmitError::Full)?;
+            self.forget(now, oldest);
         }
         let id = JobId::new(self.fresh_id());
         let mut job = Job::new(now, &message, puzzle, nonces, Owner::Client(client));
@@ -419,10 +424,7 @@ impl Pool {
             .filter(|(_, job)| job.expires().is_some_and(|at| at <= now));
         let expired: Vec<JobId> = expired.map(|(id, _)| *id).collect();
         for id in expired {
-            self.take_back(now, id);
-            if let Some(key) = self.remove_job(id).and_then(|job| job.key) {
-                self.actions.push_back(Action::Forget { key });
-            }
+            self.forget(now, id);
         }
         self.mark_suspects(now);
         self.report_progress(now);
@@ -492,6 +494,14 @@ impl Pool {
             }
         }
         job.owner = Owner::Away { until };
+    }
+
+    /// Removes a job that no client waits for, and its record.
+    fn forget(&mut self, now: Instant, id: JobId) {
+        self.take_back(now, id);
+        if let Some(key) = self.remove_job(id).and_then(|job| job.key) {
+            self.actions.push_back(Action::Forget { key });
+        }
     }
 
     fn remove_job(&mut self, id: JobId) -> Option<Job> {

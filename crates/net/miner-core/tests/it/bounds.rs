@@ -146,6 +146,60 @@ fn there_is_room_for_so_many() {
     assert_eq!(known, [2, 3]);
 }
 
+/// Lets a worker finish every job of the message `m`. Returns the answered clients.
+fn finish_all(pool: &mut Pool, now: Instant) -> Vec<u64> {
+    let (worker, mut answered) = (WorkerId::new(1), Vec::new());
+    pool.on_worker_joined(now, worker, None, Takes::Messages)
+        .unwrap();
+    let minimum = |nonces: Nonces| {
+        let all = nonces.first()..=nonces.last();
+        Message::new(b"m").minimum(Kernel::PORTABLE, all).unwrap()
+    };
+    while let Some(action) = pool.poll_action() {
+        match action {
+            Action::Assign { nonces, .. } => {
+                let claim = Claim {
+                    range: None,
+                    best: minimum(nonces),
+                    minima: Vec::new(),
+                };
+                pool.on_result(now, worker, &claim);
+            }
+            Action::Check { check, nonces, .. } => pool.on_checked(now, check, minimum(nonces)),
+            Action::Answer { client, .. } => answered.push(client.get()),
+            _ => {}
+        }
+    }
+    pool.on_worker_lost(now, worker);
+    answered
+}
+
+#[test]
+fn the_oldest_answer_makes_room_for_a_new_job() {
+    let config = Config {
+        jobs_max: 2,
+        ..Config::default()
+    };
+    let mut pool = Pool::new(config, 1);
+    let ask = |pool: &mut Pool, client, key| {
+        let now = NOW.after(Duration::from_secs(client));
+        pool.submit(now, ClientId::new(client), submission("m", 0, 9, Some(key)))
+    };
+    for (client, key) in [(1, "a"), (2, "b")] {
+        ask(&mut pool, client, key).unwrap();
+        let now = NOW.after(Duration::from_secs(client));
+        assert_eq!(finish_all(&mut pool, now), [client]);
+    }
+    ask(&mut pool, 3, "c").unwrap();
+    let first = pool.poll_action();
+    assert!(
+        matches!(&first, Some(Action::Forget { key }) if key == "a"),
+        "{first:?}"
+    );
+    ask(&mut pool, 4, "d").unwrap();
+    assert_eq!(ask(&mut pool, 5, "e"), Err(SubmitError::Full));
+}
+
 /// A worker with a range of the message `m`.
 fn working(speed: Option<f64>, upper: u64) -> (Pool, RangeId, Nonces) {
     let mut pool = Pool::new(Config::default(), 1);
