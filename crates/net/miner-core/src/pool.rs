@@ -357,6 +357,11 @@ impl Pool {
                 return Err(SubmitError::KeyTaken);
             }
             let id = *id;
+            // The earlier connection may be a dead one of the same client, or another client's.
+            if let Owner::Client(earlier) = job.owner {
+                job.followers.insert(earlier, job.progress);
+            }
+            job.followers.remove(&client);
             job.owner = Owner::Client(client);
             job.progress = progress;
             job.progress_at = now;
@@ -400,6 +405,14 @@ impl Pool {
     /// Handles a lost client. Its jobs are cancelled; those with a key are paused for the retention
     /// period.
     pub fn on_client_lost(&mut self, now: Instant, client: ClientId) {
+        for job in self.jobs.values_mut() {
+            job.followers.remove(&client);
+            if job.owner == Owner::Client(client)
+                && let Some((next, progress)) = job.followers.pop_last()
+            {
+                (job.owner, job.progress) = (Owner::Client(next), progress);
+            }
+        }
         let lost = self
             .jobs
             .iter()
@@ -486,6 +499,9 @@ impl Pool {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
+        for client in core::mem::take(&mut job.followers).into_keys() {
+            self.actions.push_back(Action::Answer { client, best });
+        }
         if let Owner::Client(client) = job.owner {
             self.actions.push_back(Action::Answer { client, best });
             if job.key.is_none() {

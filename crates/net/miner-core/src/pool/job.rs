@@ -66,6 +66,8 @@ pub(crate) struct Job {
     pub(crate) nonces: Nonces,
     pub(crate) key: Option<String>,
     pub(crate) owner: Owner,
+    /// Connected clients that submitted its key before the owner did, and wait for the answer too.
+    pub(crate) followers: BTreeMap<ClientId, Progress>,
     pub(crate) arrived: Instant,
     /// Unassigned nonces.
     pub(crate) todo: NonceSet,
@@ -101,6 +103,7 @@ impl Job {
             nonces,
             key: None,
             owner,
+            followers: BTreeMap::new(),
             arrived: now,
             todo: [nonces].into_iter().collect(),
             chunks: BTreeMap::new(),

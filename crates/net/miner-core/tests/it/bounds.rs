@@ -200,6 +200,19 @@ fn the_oldest_answer_makes_room_for_a_new_job() {
     assert_eq!(ask(&mut pool, 5, "e"), Err(SubmitError::Full));
 }
 
+#[test]
+fn every_connected_client_of_a_key_is_answered() {
+    for (lost, answered) in [(4, &[1, 2, 3][..]), (1, &[2, 3]), (3, &[1, 2])] {
+        let mut pool = Pool::new(Config::default(), 1);
+        for client in [1, 2, 1, 3].map(ClientId::new) {
+            pool.submit(NOW, client, submission("m", 0, 9, Some("key")))
+                .unwrap();
+        }
+        pool.on_client_lost(NOW, ClientId::new(lost));
+        assert_eq!(finish_all(&mut pool, NOW), answered);
+    }
+}
+
 /// A worker with a range of the message `m`.
 fn working(speed: Option<f64>, upper: u64) -> (Pool, RangeId, Nonces) {
     let mut pool = Pool::new(Config::default(), 1);
