@@ -45,7 +45,7 @@ pub(crate) struct BlockArgs {
     server: Option<String>,
     /// With --endpoint: a name under which the job survives a lost connection and a restart of the
     /// server
-    #[arg(long, value_name = "NAME", requires = "server")]
+    #[arg(long, value_name = "NAME", value_parser = crate::job_key, requires = "server")]
     job_key: Option<String>,
     /// Hashing threads [default: one per CPU]
     #[arg(long)]

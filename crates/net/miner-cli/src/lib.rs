@@ -187,7 +187,7 @@ struct ClientArgs {
     #[arg(long)]
     progress: bool,
     /// A name under which the job survives a lost connection and a restart of the server
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = job_key)]
     job_key: Option<String>,
     /// With --job-key: keep reconnecting for this many seconds
     #[arg(long, default_value_t = RECONNECT.as_secs_f64(), value_name = "SECONDS", value_parser = stdx::duration::seconds)]
@@ -238,6 +238,16 @@ fn target(server: &str, lsp: &LspArgs) -> Result<(SocketAddr, lsp::Config)> {
     let first = addresses.remove(0);
     config.alternatives = addresses;
     Ok((first, config))
+}
+
+fn job_key(text: &str) -> Result<String, String> {
+    let (bytes, bytes_max) = (text.len(), miner_core::limits::KEY_BYTES_MAX);
+    if !(1..=bytes_max).contains(&bytes) {
+        return Err(format!(
+            "a job key must have 1 to {bytes_max} bytes, not {bytes}"
+        ));
+    }
+    Ok(text.to_owned())
 }
 
 fn reconnect_for(seconds: f64) -> Result<Duration> {
@@ -432,4 +442,15 @@ fn speed(args: &SpeedArgs) -> Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_key_has_1_to_64_bytes() {
+        let accepted = [0, 1, 64, 65].map(|bytes| job_key(&"k".repeat(bytes)).is_ok());
+        assert_eq!(accepted, [false, true, true, false]);
+    }
 }
