@@ -38,11 +38,34 @@ pub(crate) struct ReceiveArgs {
 
 pub(crate) async fn run(args: ReceiveArgs) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
+    let into = args.into.as_deref().map(destination).transpose()?;
     let server = args.listen.bind(args.protocol.config()).await?;
-    match &args.into {
+    match &into {
         Some(path) => file(&server, path, &mut signals).await,
         None => lines(&server, &mut signals).await,
     }
+}
+
+/// The file that `--into` names. It is replaced by a rename, which would destroy a device, a pipe or
+/// a symbolic link instead of writing to it.
+fn destination(path: &Path) -> Result<PathBuf> {
+    let unusable = || format!("cannot store a file as {}", path.display());
+    match path.metadata() {
+        Ok(found) => ensure!(found.is_file(), "{}: it is not a regular file", unusable()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            directory_of(path).metadata().with_context(unusable)?;
+        }
+        Err(error) => return Err(error).with_context(unusable),
+    }
+    if path.is_symlink() {
+        return path.canonicalize().with_context(unusable);
+    }
+    Ok(path.to_owned())
+}
+
+fn directory_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
+    parent.unwrap_or_else(|| Path::new("."))
 }
 
 async fn lines(server: &Server, signals: &mut Signals) -> Result<ExitCode> {
@@ -174,7 +197,13 @@ async fn receive_file(
         let (id, message) = server.read().await?;
         match (&mut *arriving, message) {
             (None, Ok(first)) => match header(&first) {
-                Ok(header) => *arriving = Some(begin(id, &header, temporary)?),
+                Ok(header) => match begin(id, &header, temporary) {
+                    Ok(file) => *arriving = Some(file),
+                    Err(error) => {
+                        refuse(server, id, &format!("{error:#}")).await?;
+                        return Err(error);
+                    }
+                },
                 // Reject this client, but keep waiting for the real sender.
                 Err(error) => {
                     let why = format!("{error:#}");
@@ -260,13 +289,36 @@ impl Arriving {
         let took = self.started.elapsed();
         self.file.sync_all().context("cannot write the file")?;
         std::fs::rename(temporary, path).with_context(|| path.display().to_string())?;
-        let directory = path.parent().filter(|parent| *parent != Path::new(""));
-        let directory = directory.unwrap_or_else(|| Path::new("."));
+        let directory = directory_of(path);
         File::open(directory)
             .and_then(|directory| directory.sync_all())
             .with_context(|| format!("cannot sync the directory {}", directory.display()))?;
         self.bar.finish_and_clear();
         print_rate("received", self.bytes, took);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_regular_file_is_replaced() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+        for path in [
+            directory.join("Cargo.toml"),
+            directory.join("new"),
+            "new".into(),
+        ] {
+            assert_eq!(destination(&path).unwrap(), path);
+        }
+        for path in [
+            directory.into(),
+            directory.join("no/new"),
+            "/dev/zero".into(),
+        ] {
+            assert!(destination(&path).is_err(), "{}", path.display());
+        }
     }
 }

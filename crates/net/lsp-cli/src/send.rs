@@ -1,6 +1,7 @@
 //! `kontiki lsp send`: sends a file, or lines of text.
 
-use std::io::{self, BufRead as _, Read as _};
+use std::fs::File;
+use std::io::{self, BufRead as _, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
+use cli_base::error::Hint;
 use cli_base::process::Signals;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use lsp::{Client, Version};
@@ -54,7 +56,45 @@ pub(super) enum Receipt {
     Failed { why: String },
 }
 
+/// A file to send.
+struct Source {
+    path: PathBuf,
+    contents: Box<dyn Read + Send>,
+    bytes: u64,
+}
+
+impl Source {
+    /// Opens a file whose length is known, since the header announces it.
+    fn open(path: &Path) -> Result<Self> {
+        let unreadable = || format!("cannot read {}", path.display());
+        let no_length = || {
+            Hint::new(
+                format!("{} is not a regular file of known length", path.display()),
+                "save the data to a file, and send that",
+            )
+        };
+        // Before it is opened: opening a pipe waits for a writer.
+        ensure!(
+            path.metadata().with_context(unreadable)?.is_file(),
+            no_length()
+        );
+        let mut file = File::open(path).with_context(unreadable)?;
+        let bytes = file.metadata().with_context(unreadable)?.len();
+        // The files in /proc claim to be empty.
+        ensure!(
+            bytes > 0 || file.read(&mut [0]).with_context(unreadable)? == 0,
+            no_length()
+        );
+        Ok(Self {
+            path: path.to_owned(),
+            contents: Box::new(file),
+            bytes,
+        })
+    }
+}
+
 pub(crate) async fn run(args: SendArgs) -> Result<ExitCode> {
+    let source = args.file.as_deref().map(Source::open).transpose()?;
     let mut signals = Signals::new()?;
     let mut config = args.protocol.config();
     config.core.send_bytes_max = config.core.send_bytes_max.min(QUEUE_BYTES);
@@ -67,17 +107,17 @@ pub(crate) async fn run(args: SendArgs) -> Result<ExitCode> {
             return Ok(ExitCode::from(1));
         }
     };
-    match &args.file {
-        Some(path) => file(&client, path, &mut signals).await,
+    match source {
+        Some(source) => file(&client, source, &mut signals).await,
         None => lines(&client, &mut signals).await,
     }
 }
 
-async fn file(client: &Client, path: &Path, signals: &mut Signals) -> Result<ExitCode> {
+async fn file(client: &Client, source: Source, signals: &mut Signals) -> Result<ExitCode> {
     let version = client.stats().and_then(|stats| stats.version);
     let bar = progress(0, version_name(version))?;
     let stored = tokio::select! {
-        stored = send_file(client, path, version, &bar) => Some(stored),
+        stored = send_file(client, source, version, &bar) => Some(stored),
         () = signals.asked() => None,
     };
     // Read the position first: finishing moves the bar to its end.
@@ -102,15 +142,11 @@ async fn file(client: &Client, path: &Path, signals: &mut Signals) -> Result<Exi
 /// Waits until the receiver has stored the file. Returns its length and the elapsed time.
 async fn send_file(
     client: &Client,
-    path: &Path,
+    mut source: Source,
     version: Option<Version>,
     bar: &ProgressBar,
 ) -> Result<(u64, Duration)> {
-    let mut file = std::fs::File::open(path).with_context(|| path.display().to_string())?;
-    let bytes = file
-        .metadata()
-        .with_context(|| path.display().to_string())?
-        .len();
+    let bytes = source.bytes;
     let header = Header {
         kontiki_file: 1,
         bytes,
@@ -127,8 +163,8 @@ async fn send_file(
     while left > 0 && refused.is_none() {
         let wanted = usize::try_from(left).unwrap_or(chunk).min(chunk);
         let mut piece = vec![0; wanted];
-        file.read_exact(&mut piece)
-            .with_context(|| format!("{} became shorter", path.display()))?;
+        (source.contents.read_exact(&mut piece))
+            .with_context(|| format!("cannot read {bytes} bytes of {}", source.path.display()))?;
         refused = client.write(piece.into()).await.err();
         left -= wanted as u64;
         bar.inc(wanted as u64);
@@ -209,6 +245,24 @@ async fn send_lines(client: &Client, sent: &mut u64) -> Result<()> {
                 answer?;
                 lost.set(client.read());
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_file_of_known_length_is_sent() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+        assert!(Source::open(&directory.join("Cargo.toml")).unwrap().bytes > 0);
+        for path in [
+            directory,
+            Path::new("/dev/zero"),
+            Path::new("/proc/self/status"),
+        ] {
+            assert!(Source::open(path).is_err(), "{}", path.display());
         }
     }
 }
