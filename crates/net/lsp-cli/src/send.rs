@@ -14,6 +14,7 @@ use cli_base::process::Signals;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use lsp::{Client, Version};
 use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
 
 use super::ending::{self, Delivery};
 use super::{ProtocolArgs, ServerArgs, counted, version_name};
@@ -158,19 +159,32 @@ async fn send_file(
         Some(Version::V2) => CHUNK_BYTES_V2,
         Some(Version::V1) | None => 1_000,
     };
-    let mut left = bytes;
-    let mut refused = None;
-    while left > 0 && refused.is_none() {
-        let wanted = usize::try_from(left).unwrap_or(chunk).min(chunk);
-        let mut piece = vec![0; wanted];
-        (source.contents.read_exact(&mut piece))
-            .with_context(|| format!("cannot read {bytes} bytes of {}", source.path.display()))?;
-        refused = client.write(piece.into()).await.err();
-        left -= wanted as u64;
-        bar.inc(wanted as u64);
-    }
+    let writing = async {
+        let mut left = bytes;
+        while left > 0 {
+            let wanted = usize::try_from(left).unwrap_or(chunk).min(chunk);
+            let mut piece = vec![0; wanted];
+            (source.contents.read_exact(&mut piece)).with_context(|| {
+                format!("cannot read {bytes} bytes of {}", source.path.display())
+            })?;
+            if let Err(error) = client.write(piece.into()).await {
+                return anyhow::Ok(Some(error));
+            }
+            left -= wanted as u64;
+            bar.inc(wanted as u64);
+        }
+        Ok(None)
+    };
+    // A peer whose replies are not read may stop reading too, as an echo server does.
+    let (receipt, refused) = tokio::select! {
+        refused = writing => {
+            let refused = refused?;
+            (client.read().await, refused)
+        }
+        Ok(receipt) = client.read() => (Ok(receipt), None),
+    };
     // A receiver that rejects the file sends the reason, and closes before all data is written.
-    let receipt = match (client.read().await, refused) {
+    let receipt = match (receipt, refused) {
         (Ok(receipt), _) => receipt,
         (Err(_), Some(error)) => return Err(error.into()),
         (Err(error), None) => return Err(error).context("the receiver sent no receipt"),
@@ -204,7 +218,7 @@ pub(super) fn print_rate(did: &str, bytes: u64, took: Duration) {
 async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
     let mut sent = 0;
     let interrupted = tokio::select! {
-        ended = send_lines(client, &mut sent) => {
+        ended = send_lines(client, read_lines(io::stdin()), &mut sent) => {
             ended.with_context(|| {
                 format!("sent {}, the last of which may not have arrived", counted(sent))
             })?;
@@ -219,39 +233,88 @@ async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
     Ok(delivery.code())
 }
 
-async fn send_lines(client: &Client, sent: &mut u64) -> Result<()> {
-    // Read on a separate thread: interactive input may block, and must not delay heartbeats.
-    let (lines, mut queue) = tokio::sync::mpsc::channel::<io::Result<Vec<u8>>>(64);
+/// Reads on a separate thread: interactive input may block, and must not delay heartbeats.
+fn read_lines(input: impl Read + Send + 'static) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+    let (lines, queue) = mpsc::channel(64);
     std::thread::spawn(move || {
-        for line in io::stdin().lock().split(b'\n') {
+        for line in io::BufReader::new(input).split(b'\n') {
             if lines.blocking_send(line).is_err() {
                 return;
             }
         }
     });
-    let mut lost = std::pin::pin!(client.read());
-    loop {
-        tokio::select! {
-            line = queue.recv() => match line {
-                Some(line) => {
-                    let line = line.context("cannot read standard input")?;
-                    client.write(Bytes::from(line)).await?;
-                    *sent += 1;
-                }
-                None => return Ok(()),
-            },
-            // Discard the peer's messages; read only to detect connection loss.
-            answer = &mut lost => {
-                answer?;
-                lost.set(client.read());
+    queue
+}
+
+async fn send_lines(
+    client: &Client,
+    mut queue: mpsc::Receiver<io::Result<Vec<u8>>>,
+    sent: &mut u64,
+) -> Result<()> {
+    let writing = async {
+        while let Some(line) = queue.recv().await {
+            let line = line.context("cannot read standard input")?;
+            client.write(Bytes::from(line)).await?;
+            *sent += 1;
+        }
+        Ok(())
+    };
+    // The peer's messages are discarded, also while a write waits: an echo server stops reading
+    // when its replies are not read.
+    let discarding = async {
+        loop {
+            if let Err(error) = client.read().await {
+                return error;
             }
         }
+    };
+    tokio::select! {
+        written = writing => written,
+        lost = discarding => Err(lost.into()),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use lsp::{Config, Protocol, Server};
+
     use super::*;
+    use crate::echo::{Echoed, echo};
+
+    /// A client of an echo server. All their queues are short.
+    async fn echoed_client() -> Client {
+        let mut config = Config::default();
+        config.core.protocol = Protocol::V2;
+        config.core.message_bytes_max = CHUNK_BYTES_V2;
+        config.core.send_bytes_max = 2 * CHUNK_BYTES_V2;
+        config.core.receive_bytes_max = 2 * CHUNK_BYTES_V2;
+        let local = "127.0.0.1:0".parse().unwrap();
+        let server = Server::bind(local, config.clone()).await.unwrap();
+        let address = server.local_addr();
+        tokio::spawn(async move { echo(&server, true, &mut Echoed::default()).await });
+        Client::connect(address, config).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_replies_does_not_block_the_sender() {
+        let source = Source {
+            path: PathBuf::new(),
+            contents: Box::new(io::repeat(0)),
+            bytes: 1 << 30,
+        };
+        let (client, bar) = (echoed_client().await, ProgressBar::hidden());
+        let error = send_file(&client, source, Some(Version::V2), &bar)
+            .await
+            .unwrap_err();
+        assert_eq!(error.to_string(), "the peer is not `kontiki lsp recv`");
+
+        let text = ("x".repeat(CHUNK_BYTES_V2) + "\n").repeat(100);
+        let (lines, mut sent) = (read_lines(io::Cursor::new(text)), 0);
+        send_lines(&echoed_client().await, lines, &mut sent)
+            .await
+            .unwrap();
+        assert_eq!(sent, 100);
+    }
 
     #[test]
     fn only_a_file_of_known_length_is_sent() {
