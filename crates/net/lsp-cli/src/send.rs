@@ -12,7 +12,7 @@ use clap::Args;
 use cli_base::error::Hint;
 use cli_base::process::Signals;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use lsp::{Client, Version};
+use lsp::{Client, Config, Version};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -21,7 +21,8 @@ use super::{ProtocolArgs, ServerArgs, counted, version_name};
 
 /// The chunk size in version 2: many datagrams, for low overhead.
 const CHUNK_BYTES_V2: usize = 16 << 10;
-/// The send queue's limit. It is small, so that the progress bar tracks the data actually sent.
+/// The send queue's limit for a file. It is small, so that the progress bar tracks the data
+/// actually sent.
 const QUEUE_BYTES: usize = 256 << 10;
 /// The progress bar's refresh rate.
 const REDRAWS_PER_SECOND: u8 = 10;
@@ -97,10 +98,7 @@ impl Source {
 pub(crate) async fn run(args: SendArgs) -> Result<ExitCode> {
     let source = args.file.as_deref().map(Source::open).transpose()?;
     let mut signals = Signals::new()?;
-    let mut config = args.protocol.config();
-    config.core.send_bytes_max = config.core.send_bytes_max.min(QUEUE_BYTES);
-    // A message must fit the queue.
-    config.core.message_bytes_max = config.core.message_bytes_max.min(QUEUE_BYTES / 2);
+    let config = with_short_queue(args.protocol.config(), source.as_ref());
     let client = tokio::select! {
         client = args.server.connect(config) => client?,
         () = signals.asked() => {
@@ -112,6 +110,15 @@ pub(crate) async fn run(args: SendArgs) -> Result<ExitCode> {
         Some(source) => file(&client, source, &mut signals).await,
         None => lines(&client, &mut signals).await,
     }
+}
+
+/// Shortens the send queue. It must still hold the longest message: a chunk of the file, or a line.
+const fn with_short_queue(mut config: Config, file: Option<&Source>) -> Config {
+    if file.is_some() {
+        config.core.message_bytes_max = QUEUE_BYTES / 2;
+    }
+    config.core.send_bytes_max = 2 * config.core.message_bytes_max;
+    config
 }
 
 async fn file(client: &Client, source: Source, signals: &mut Signals) -> Result<ExitCode> {
@@ -276,7 +283,7 @@ async fn send_lines(
 
 #[cfg(test)]
 mod tests {
-    use lsp::{Config, Protocol, Server};
+    use lsp::{Protocol, Server};
 
     use super::*;
     use crate::echo::{Echoed, echo};
@@ -327,5 +334,12 @@ mod tests {
         ] {
             assert!(Source::open(path).is_err(), "{}", path.display());
         }
+    }
+
+    #[test]
+    fn a_line_may_be_as_long_as_any_message() {
+        let mut config = with_short_queue(Config::default(), None).core;
+        config.protocol = Protocol::V2;
+        assert_eq!(config.validate().unwrap().message_bytes_max, 1 << 20);
     }
 }
