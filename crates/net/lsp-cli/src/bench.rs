@@ -79,6 +79,13 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
         "--bytes {}: a message needs at least {STAMP_BYTES}",
         args.bytes
     );
+    let config = args.protocol.config();
+    let bytes_max = config.core.message_bytes_max;
+    ensure!(
+        args.bytes <= bytes_max,
+        "--bytes {}: a message has at most {bytes_max}",
+        args.bytes
+    );
     ensure!(args.in_flight > 0, "--in-flight must be at least 1");
     let length = Duration::try_from_secs_f64(args.seconds).context("--seconds")?;
     if args
@@ -88,7 +95,6 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
         bail!("--rate must be above 0");
     }
     let mut signals = Signals::new()?;
-    let config = args.protocol.config();
     let (address, local) = if let Some(address) = &args.server {
         (address.clone(), None)
     } else {
@@ -125,7 +131,7 @@ async fn measure(
     length: Duration,
     signals: &mut Signals,
 ) -> Result<Outcome> {
-    let room = Arc::new(Semaphore::new(args.in_flight));
+    let room = Arc::new(Semaphore::new(args.in_flight.min(Semaphore::MAX_PERMITS)));
     let written = Arc::new(AtomicU64::new(0));
     let begun = Instant::now();
     let sender = Sender {
@@ -270,7 +276,9 @@ impl Sender {
             let due = match self.rate {
                 None => self.begun.elapsed(),
                 #[expect(clippy::cast_precision_loss, reason = "exact up to 2^53 messages")]
-                Some(rate) => Duration::from_secs_f64(number as f64 / rate),
+                Some(rate) => {
+                    Duration::try_from_secs_f64(number as f64 / rate).unwrap_or(Duration::MAX)
+                }
             };
             if due >= self.length {
                 return Ok(());

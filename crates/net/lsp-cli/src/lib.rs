@@ -18,7 +18,7 @@ use cli_base::address::resolve;
 use cli_base::error::Hint;
 use cli_base::process::runtime;
 use listen::Reach;
-use lsp::{Client, Config, KEY_BYTES, Protocol, PublicKey, Server, Version};
+use lsp::{Client, Config, ConnectError, KEY_BYTES, Protocol, PublicKey, Server, Version};
 
 /// Send and receive messages over UDP: in order, exactly once, with failure detection
 ///
@@ -183,12 +183,25 @@ impl ServerArgs {
             config.core.protocol = Protocol::V2;
             config.core.keys.server = Some(key);
         }
-        Client::connect(first, config).await.map_err(|error| {
-            anyhow!(error).context(Hint::new(
-                format!("cannot connect to {}", self.server),
-                "is `kontiki lsp echo` or `recv` running there, and does the firewall allow UDP?",
-            ))
-        })
+        // A server ignores a request for another key or version.
+        let hint = match (self.server_key, config.core.protocol) {
+            (Some(_), _) => {
+                "is `kontiki lsp echo` or `recv` running there with this key? Each start has a new one"
+            }
+            (None, Protocol::V1 | Protocol::V2) => {
+                "is `kontiki lsp echo` or `recv` running there with this --protocol?"
+            }
+            (None, Protocol::Auto) => {
+                "is `kontiki lsp echo` or `recv` running there, and does the firewall allow UDP?"
+            }
+        };
+        let message = format!("cannot connect to {}", self.server);
+        Client::connect(first, config)
+            .await
+            .map_err(|error| match error {
+                ConnectError::NoAnswer { .. } => anyhow!(error).context(Hint::new(message, hint)),
+                _ => anyhow!(error).context(message),
+            })
     }
 }
 
@@ -223,5 +236,24 @@ mod tests {
         assert!(public_key("ab").is_err());
         assert!(public_key(&"\u{e9}".repeat(32)).is_err());
         assert!(public_key(&"+1".repeat(32)).is_err());
+    }
+
+    async fn run(line: &str) -> Result<ExitCode> {
+        let command = LspArgs::augment_args(clap::Command::new("lsp").no_binary_name(true));
+        let matches = command.try_get_matches_from(line.split(' '))?;
+        dispatch(clap::FromArgMatches::from_arg_matches(&matches)?).await
+    }
+
+    #[tokio::test]
+    async fn extreme_flags_work_or_are_refused() {
+        let most = usize::MAX;
+        let error = run(&format!("bench --bytes {most}")).await.unwrap_err();
+        assert!(error.to_string().starts_with("--bytes"), "{error}");
+        let slow = format!("bench --in-flight {most} --rate 1e-300");
+        assert_eq!(run(&slow).await.unwrap(), ExitCode::SUCCESS);
+        let error = run("trace 127.0.0.1:0 --listen 127.0.0.1:0")
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains("own address"), "{error}");
     }
 }

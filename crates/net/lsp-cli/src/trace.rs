@@ -61,6 +61,10 @@ pub(crate) async fn run(args: TraceArgs) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let server = resolve(&args.server)?;
     let listen = args.listen.address()?;
+    anyhow::ensure!(
+        !server.contains(&listen),
+        "{listen} is the relay's own address: choose another with --listen"
+    );
     let socket = UdpSocket::bind(listen)
         .await
         .map_err(|error| listen::Error::of_bind(&listen.to_string(), error))?;
