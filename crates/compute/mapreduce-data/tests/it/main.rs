@@ -2,6 +2,7 @@
 //! and memory; damage and failures are typed errors; streaming programs cannot deadlock.
 #![cfg(test)]
 
+mod aggregates;
 #[cfg(feature = "parquet")]
 mod batches;
 mod damage;
@@ -11,6 +12,8 @@ mod fuzzing;
 mod generated;
 mod inputs;
 mod jobs;
+mod joins;
+mod mappers;
 mod memory;
 mod native;
 #[cfg(feature = "objects")]
