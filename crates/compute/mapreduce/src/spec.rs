@@ -174,6 +174,22 @@ pub(crate) fn random() -> u64 {
 }
 
 /// A new job id. Ids of one kind sort by time.
+///
+/// The coordinator takes a request with a known id for a retry, so a collision would lose a job.
+/// With 44 random bits, that happens once in 35 million bursts of 1,000 jobs in a second.
 pub(crate) fn new_id(kind: &str) -> String {
-    format!("{kind}{:09x}{:03x}", wall_ms() / 1000, random() & 0xfff)
+    format!("{kind}{:09x}{:011x}", wall_ms() / 1000, random() >> 20)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn jobs_of_one_second_have_distinct_ids() {
+        let ids: BTreeSet<String> = (0..1_000).map(|_| new_id("j")).collect();
+        assert_eq!(ids.len(), 1_000);
+    }
 }

@@ -122,7 +122,7 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode, Error> {
         } else {
             let state = state_words(&job.state);
             say!(
-                "{:<14} {:<10} {:<20} {}",
+                "{:<21} {:<10} {:<20} {}",
                 job.id,
                 state,
                 job.name,
