@@ -71,20 +71,23 @@ impl Client {
             },
             request: encode(request)?,
         };
-        let since = Instant::now();
+        let mut client = self.connected().await?;
+        let mut first_loss = None;
         loop {
-            let mut client = self.connected().await?;
             let status = match client.submit(message.clone()).await {
                 Ok(reply) => return Ok(reply.into_inner().job),
                 Err(status) => status,
             };
             // A rejection has a different status code.
             let is_lost = matches!(status.code(), Code::Unavailable | Code::Unknown);
+            // Planning can take minutes, which must not count against the retries.
+            let since = *first_loss.get_or_insert_with(Instant::now);
             if request.id.is_none() || !is_lost || since.elapsed() >= self.connect_timeout {
                 return Err(refused("the job was not accepted", &status));
             }
-            self.client = None;
             sleep(limits::CONNECT_BACKOFF.1).await;
+            let unknown = "the coordinator was lost before it replied, and may have the job";
+            client = self.reconnected().await.context(unknown)?;
         }
     }
 
@@ -134,8 +137,8 @@ impl Client {
         job: &str,
         mut show: impl FnMut(&Status),
     ) -> Result<Status, Error> {
+        let mut client = self.connected().await?;
         loop {
-            let mut client = self.connected().await?;
             let request = WatchRequest {
                 job: job.to_owned(),
                 once: false,
@@ -146,8 +149,8 @@ impl Client {
                     return Err(refused("cannot get the job's status", &status));
                 }
                 Err(_) => {
-                    self.client = None;
                     sleep(limits::CONNECT_BACKOFF.1).await;
+                    client = self.reconnected().await.context(lost(job))?;
                     continue;
                 }
             };
@@ -158,8 +161,8 @@ impl Client {
                     return Ok(status);
                 }
             }
-            self.client = None;
             sleep(limits::CONNECT_BACKOFF.0).await;
+            client = self.reconnected().await.context(lost(job))?;
         }
     }
 
@@ -202,6 +205,17 @@ impl Client {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
+        self.connect(self.connect_timeout).await
+    }
+
+    /// Replaces a broken connection. It waits long enough for a restart or a failover.
+    async fn reconnected(&mut self) -> Result<CoordinatorClient<Signed>, Error> {
+        self.client = None;
+        self.connect(self.connect_timeout.max(limits::RECONNECT_TIMEOUT))
+            .await
+    }
+
+    async fn connect(&mut self, timeout: Duration) -> Result<CoordinatorClient<Signed>, Error> {
         let since = Instant::now();
         loop {
             let (mut last, mut vain) = (None, 0);
@@ -223,7 +237,7 @@ impl Client {
             {
                 return Err(last);
             }
-            if since.elapsed() >= self.connect_timeout {
+            if since.elapsed() >= timeout {
                 let addresses = self.addresses.join(", ");
                 let error = Error::new(format!("no coordinator answers at {addresses}"))
                     .hint("start one with `kontiki mr coordinator`, or check --coordinator");
@@ -249,6 +263,10 @@ impl Client {
         }
         Ok(client)
     }
+}
+
+fn lost(job: &str) -> String {
+    format!("cannot follow job {job}, which continues when its coordinator is back")
 }
 
 /// Whether an error is permanent, so that a retry is pointless.

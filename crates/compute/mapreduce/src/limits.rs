@@ -51,6 +51,8 @@ pub const FETCH_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Dura
 /// The initial and maximum backoff between connection attempts.
 pub const CONNECT_BACKOFF: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
+/// How long a client waits for a coordinator that it has lost, as workers do by default.
+pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between status updates to watchers.
 pub const STATUS_EVERY: Duration = Duration::from_millis(100);
 /// Attempts at a store write whose outcome stays unknown.

@@ -61,6 +61,10 @@ pub(crate) struct SubmitArgs {
 
 pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCode, Error> {
     let mut steps = args.job.into_steps(&program.registry, cpus())?;
+    // With an ID, a request can be sent again if the coordinator dies before it replies.
+    for step in &mut steps {
+        step.request.id = Some(new_id("j"));
+    }
     let mut client = args.to.client()?;
     if args.detach {
         if steps.len() > 1 {

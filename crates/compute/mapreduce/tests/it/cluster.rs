@@ -1,5 +1,12 @@
 //! A coordinator and workers that are started by hand.
 
+use std::net::TcpListener;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use tokio::runtime::Runtime;
+
 use crate::lab::{Lab, Process, eventually, succeeded};
 
 /// A coordinator with its store, and what is needed to talk to it.
@@ -68,4 +75,27 @@ impl<'a> Cluster<'a> {
             text.contains(" succeeded")
         });
     }
+}
+
+#[test]
+fn a_client_waits_longer_for_a_lost_coordinator_than_for_the_first_connection() {
+    let lab = Lab::new(1);
+    let mut cluster = Cluster::new(&lab);
+    let job = cluster.submit(&[]);
+    let mut client = mapreduce::client::Client::new(vec![cluster.address.clone()], Duration::ZERO);
+    let (shown, is_watched) = mpsc::sync_channel(1);
+    let watcher = thread::spawn(move || {
+        let watch = client.watch(&job, |_| shown.try_send(()).unwrap_or(()));
+        Runtime::new().unwrap().block_on(watch)
+    });
+    is_watched.recv().unwrap();
+    cluster.coordinator.0.kill().unwrap();
+    cluster.coordinator.0.wait().unwrap();
+    // The client's next attempt fails.
+    let listener = TcpListener::bind(&cluster.address).unwrap();
+    drop((listener.accept().unwrap(), listener));
+    (cluster.coordinator, _) = lab.coordinator(&cluster.address);
+    let _worker = cluster.worker();
+    watcher.join().unwrap().unwrap();
+    assert_eq!(lab.lines(), lab.expected_words());
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::lab::{Lab, count, eventually, failed, succeeded};
+use crate::lab::{Lab, Process, count, eventually, failed, succeeded};
 
 #[path = "../../../mapreduce-data/tests/it/stores.rs"]
 mod stores;
@@ -291,4 +291,26 @@ fn stores_that_cannot_be_used_are_refused_at_once_and_in_one_line() {
     assert!(text.contains(refused), "{text}");
     assert!(text.contains("AWS_ACCESS_KEY_ID"), "{text}");
     assert_eq!(store.requests(), before, "no request was authorized");
+}
+
+#[test]
+fn a_submission_is_repeated_if_the_coordinator_dies_before_it_replies() {
+    let trap = Trap::new("attempts/job");
+    let set = Arc::clone(&trap);
+    let store = Store::start(move |request| {
+        set.pass(request);
+        true
+    });
+    let lab = Lab::new(1).on_store(OUTPUT, store.environment());
+    let mut cluster = Cluster::new(&lab);
+    let _worker = cluster.worker();
+    let mut submit = lab.program();
+    submit.args(["submit", "words", "--reduces", "1", "--output", OUTPUT]);
+    submit.args(["--coordinator", &cluster.address, "--input"]);
+    let mut submit = Process(submit.arg(lab.input()).spawn().unwrap());
+    trap.wait();
+    cluster.restart();
+    trap.release();
+    assert!(submit.0.wait().unwrap().success());
+    assert_eq!(found(&store, 1), expected(1, 1));
 }
