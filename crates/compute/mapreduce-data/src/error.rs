@@ -73,10 +73,16 @@ impl InputError {
     /// A suggested remedy, if any.
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
+        self.of_store()?.advice()
+    }
+
+    /// The failure of an object store that caused this error, if one did.
+    #[must_use]
+    pub fn of_store(&self) -> Option<&StorageError> {
         let Self::Io { source, .. } = self else {
             return None;
         };
-        source.get_ref()?.downcast_ref::<StorageError>()?.advice()
+        source.get_ref()?.downcast_ref()
     }
 
     /// Whether the input itself is invalid, so that no retry on any machine can succeed.

@@ -1,5 +1,6 @@
 //! Inputs in object stores: `s3://bucket/key`, `gs://bucket/key`, `az://container/key`.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -12,34 +13,113 @@ use {crate::objects::fetch, bytes::Bytes};
 
 use crate::error::InputError;
 use crate::objects::{self, ObjectReader, Pending};
-use crate::storage::explain;
+use crate::storage::{StorageError, explain};
 
 /// The objects that a URL names, with their lengths, in the order of their names: one object, all
 /// under a prefix, or those that match a pattern.
 pub(super) fn list(location: &str) -> Result<Vec<(String, u64)>, InputError> {
     let (base, key) = split_url(location)?;
-    let first_special = key.find(['*', '?', '[']);
-    let prefix = match first_special {
-        Some(at) => &key[..key[..at].rfind('/').map_or(0, |slash| slash + 1)],
-        None => key,
-    };
     let store = connect(base)?;
-    let failed = |error| of_store(location, &error);
-    let runtime = runtime(location)?;
-    if first_special.is_none()
-        && !key.is_empty()
-        && !key.ends_with('/')
-        && let Some(found) = head(&store, location, key)?
-    {
-        return Ok(vec![(format!("{base}/{}", found.location), found.size)]);
+    let found = match key.find(['*', '?', '[']) {
+        Some(at) => {
+            let prefix = &key[..key[..at].rfind('/').map_or(0, |slash| slash + 1)];
+            matching(location, key, prefix, &under(&store, location, prefix)?)?
+        }
+        None => named(&store, location, key)?,
+    };
+    let folders: BTreeSet<&str> = found.iter().flat_map(|(name, _)| parents(name)).collect();
+    let mut objects = Vec::new();
+    for (name, size) in &found {
+        // Consoles and Hadoop mark a folder with an empty object `name/`, which the library lists
+        // as `name`.
+        let is_marker = *size == 0
+            && (folders.contains(name.as_str()) || head(&store, location, name)?.is_none());
+        if !is_marker {
+            objects.push((format!("{base}/{name}"), *size));
+        }
     }
-    let pattern = glob::Pattern::new(key).map_err(|error| InputError::Unsupported {
-        location: location.to_owned(),
-        reason: format!("invalid pattern: {error}"),
-    })?;
-    let path = parse(location, prefix.trim_end_matches('/'))?;
-    let listed = Pending::start(runtime, async move {
-        let mut objects = store.list(Some(&path));
+    objects.sort();
+    Ok(objects)
+}
+
+/// The object with this key, or the objects in the folder.
+fn named(
+    store: &Arc<dyn ObjectStore>,
+    location: &str,
+    key: &str,
+) -> Result<Vec<(String, u64)>, InputError> {
+    let is_folder = key.is_empty() || key.ends_with('/');
+    let own = if is_folder {
+        None
+    } else {
+        head(store, location, key)?
+    };
+    let own = own.map(|own| (own.location.to_string(), own.size));
+    // An empty object may stand for a folder, as in Azure's hierarchical namespace.
+    if own.as_ref().is_some_and(|(_, size)| *size > 0) {
+        return Ok(Vec::from_iter(own));
+    }
+    let is_refused =
+        |error: &InputError| matches!(error.of_store(), Some(StorageError::Refused { .. }));
+    let mut found = match under(store, location, key) {
+        Err(error) if own.is_some() && is_refused(&error) => Vec::new(),
+        listed => listed?,
+    };
+    found.retain(|(name, _)| is_in(name, key));
+    found.extend(own);
+    Ok(found)
+}
+
+/// The listed objects that a key with wildcards selects: those that match it, and those in a folder
+/// that does. As with files, a key that exists is not a pattern.
+fn matching(
+    location: &str,
+    key: &str,
+    prefix: &str,
+    listed: &[(String, u64)],
+) -> Result<Vec<(String, u64)>, InputError> {
+    let is_named = |(name, _): &&(String, u64)| name == key || is_in(name, key);
+    let named: Vec<_> = listed.iter().filter(is_named).cloned().collect();
+    if !named.is_empty() {
+        return Ok(named);
+    }
+    let pattern = glob::Pattern::new(key.trim_end_matches('/'))
+        .map_err(|error| unsupported(location, format!("invalid pattern: {error}")))?;
+    let options = glob::MatchOptions {
+        require_literal_separator: true,
+        ..glob::MatchOptions::new()
+    };
+    let is_selected = |(name, _): &&(String, u64)| {
+        let mut paths = parents(name).chain([name.as_str()]);
+        is_in(name, prefix) && paths.any(|path| pattern.matches_with(path, options))
+    };
+    Ok(listed.iter().filter(is_selected).cloned().collect())
+}
+
+/// Whether an object is data in a folder. As in directories, hidden names are a job's metadata.
+fn is_in(name: &str, folder: &str) -> bool {
+    let rest = match folder.trim_end_matches('/') {
+        "" => Some(name),
+        folder => name
+            .strip_prefix(folder)
+            .and_then(|rest| rest.strip_prefix('/')),
+    };
+    rest.is_some_and(|rest| !rest.split('/').any(|part| part.starts_with(['.', '_'])))
+}
+
+/// The folders that contain an object.
+fn parents(name: &str) -> impl Iterator<Item = &str> {
+    name.match_indices('/').map(|(at, _)| &name[..at])
+}
+
+/// The keys and sizes of all objects in a folder, at any depth.
+fn under(
+    store: &Arc<dyn ObjectStore>,
+    location: &str,
+    folder: &str,
+) -> Result<Vec<(String, u64)>, InputError> {
+    let mut objects = store.list(Some(&parse(location, folder.trim_end_matches('/'))?));
+    let listed = Pending::start(runtime(location)?, async move {
         let mut found = Vec::new();
         while let Some(object) = objects.next().await {
             let object = object?;
@@ -47,19 +127,7 @@ pub(super) fn list(location: &str) -> Result<Vec<(String, u64)>, InputError> {
         }
         Ok(found)
     });
-    let wanted = |name: &str| {
-        // As for directories: a job's metadata files are not input for the next job.
-        let mut parts = name.strip_prefix(prefix).unwrap_or(name).split('/');
-        let hidden = parts.any(|part| part.starts_with(['.', '_']));
-        !hidden && (first_special.is_none() || pattern.matches(name))
-    };
-    let mut found: Vec<(String, u64)> = listed.wait().map_err(failed)?;
-    found.retain(|(name, _)| wanted(name));
-    found.sort();
-    let located = found.into_iter();
-    Ok(located
-        .map(|(name, size)| (format!("{base}/{name}"), size))
-        .collect())
+    listed.wait().map_err(|error| of_store(location, &error))
 }
 
 /// An object's size; `None` if no object has exactly this name.

@@ -5,7 +5,9 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use mapreduce_data::storage::{self, Created, Move};
-use mapreduce_data::{Cancel, InputError, InputOptions, Progress, len_now, plan_splits};
+use mapreduce_data::{
+    Cancel, InputError, InputOptions, Progress, find_inputs, len_now, plan_splits,
+};
 use testkit::Process;
 
 use crate::stores::{self, Store};
@@ -46,6 +48,46 @@ fn objects_are_read_like_files() {
     environment.push((SCHEMES, "s3 gs az".to_owned()));
     run_apart("objects::against_a_store", &environment);
     assert!(store.requests() > 30, "all of it came from the store");
+}
+
+#[test]
+fn patterns_stay_in_their_folder_and_folder_markers_are_not_input() {
+    let store = Store::start(|_| true);
+    for marker in ["d/", "d/old/", "d/none/", "t.parquet/", "blob"] {
+        store.put(&format!("bucket/{marker}"), "");
+    }
+    for key in "d/a.csv d/old/b.csv t.parquet/p blob/c r[1]/x r[1]/_SUCCESS r1/y".split(' ') {
+        store.put(&format!("bucket/{key}"), "1\n");
+    }
+    store.put("bucket/d/empty", "");
+    run_apart("objects::selected_in_a_store", &store.environment());
+}
+
+#[test]
+#[ignore = "started by the test above, which starts the store"]
+fn selected_in_a_store() {
+    let all = "d/a.csv d/empty d/old/b.csv";
+    for (input, expected) in [
+        ("d/*.csv", "d/a.csv"),
+        ("d/**/*.csv", "d/a.csv d/old/b.csv"),
+        ("d/o*", "d/old/b.csv"),
+        ("d/*", all),
+        ("d/**", all),
+        ("d/", all),
+        ("d", all),
+        ("d/empty", "d/empty"),
+        ("t.parquet", "t.parquet/p"),
+        ("blob", "blob/c"),
+        ("r[1]", "r[1]/x"),
+        ("r[1]/x", "r[1]/x"),
+        ("r[12]/*", "r1/y"),
+    ] {
+        let found = find_inputs(&[format!("s3://bucket/{input}")]).unwrap();
+        let keys = found
+            .iter()
+            .map(|found| &found.location["s3://bucket/".len()..]);
+        assert_eq!(keys.collect::<Vec<_>>().join(" "), expected, "{input}");
+    }
 }
 
 #[test]
