@@ -144,7 +144,9 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
         reason: format!("invalid pattern: {error}"),
     };
     let before = found.len();
-    for path in glob::glob(location).map_err(unsupported)? {
+    // At the end of a pattern, the library's `**` matches only directories.
+    let files = if location.ends_with("**") { "/*" } else { "" };
+    for path in glob::glob(&format!("{location}{files}")).map_err(unsupported)? {
         let path = path.map_err(|error| {
             let shown = error.path().display().to_string();
             InputError::io(&shown, error.into())
@@ -453,6 +455,7 @@ mod tests {
             ["a.txt", "b.txt", "d.log"]
         );
         assert_eq!(names(&[at("**/c.txt")]), ["sub/c.txt"]);
+        assert_eq!(names(&[at("sub/**")]), ["sub/c.txt"]);
         for missing in [at("none"), at("*.none")] {
             let error = plan(&[missing], &InputOptions::default()).unwrap_err();
             assert!(matches!(error, InputError::Missing { .. }), "{error}");
