@@ -85,13 +85,27 @@ pub(crate) fn plan_in_waves(
     inputs: &[String],
     options: &InputOptions,
 ) -> Result<Vec<Split>, InputError> {
-    let found = find_inputs(inputs)?;
+    let mut found = find_inputs(inputs)?;
+    order_parts(&mut found);
     let total = found.iter().map(|found| found.len).sum();
     let options = InputOptions {
         split_bytes: balanced(total, options.split_bytes, options.splits_min as u64),
         ..options.clone()
     };
     cut_all(found, &options)
+}
+
+/// Puts the files of a job's output in the order of their numbers. By name, `mr-out-10` precedes
+/// `mr-out-2`, and the next job would lose the order of the rows.
+fn order_parts(found: &mut [Found]) {
+    fn output_of(file: &Found) -> Option<(u32, &str)> {
+        let (directory, name) = file.location.rsplit_once("mr-out-")?;
+        (!name.contains('/')).then_some((file.input, directory))
+    }
+    let is_same = |a: &Found, b: &Found| output_of(a).is_some_and(|a| Some(a) == output_of(b));
+    for parts in found.chunk_by_mut(is_same) {
+        parts.sort_by_key(|part| part.location.len());
+    }
 }
 
 /// A split size with which `total` bytes give each slot equally many tasks. It is at most a tenth
@@ -460,6 +474,20 @@ mod tests {
             let error = plan(&[missing], &InputOptions::default()).unwrap_err();
             assert!(matches!(error, InputError::Missing { .. }), "{error}");
         }
+    }
+
+    #[test]
+    fn a_job_reads_the_output_of_another_in_its_order() {
+        let dir = tempfile::tempdir().unwrap();
+        let part = |number| format!("{}/mr-out-{number}", dir.path().display());
+        let parts: Vec<String> = (0..12).map(part).collect();
+        for part in &parts {
+            fs::write(part, "x\n").unwrap();
+        }
+        let inputs = [dir.path().display().to_string()];
+        let splits = plan_in_waves(&inputs, &InputOptions::default()).unwrap();
+        let found: Vec<String> = splits.into_iter().map(|split| split.location).collect();
+        assert_eq!(found, parts);
     }
 
     #[test]
