@@ -82,7 +82,15 @@ impl InputError {
         let Self::Io { source, .. } = self else {
             return None;
         };
-        source.get_ref()?.downcast_ref()
+        // The Parquet reader wraps it again, and `io::Error::source` skips the error that it wraps.
+        let mut cause: &(dyn std::error::Error + 'static) = source;
+        while !cause.is::<StorageError>() {
+            cause = match cause.downcast_ref::<io::Error>() {
+                Some(error) => error.get_ref()?,
+                None => cause.source()?,
+            };
+        }
+        cause.downcast_ref()
     }
 
     /// Whether the input itself is invalid, so that no retry on any machine can succeed.
@@ -93,21 +101,10 @@ impl InputError {
             Self::Missing { .. } => false,
             // OS errors have an errno, and object store errors have their own type. The rest come
             // from decompression or from a file that has shrunk.
-            Self::Io { source, .. } => source.raw_os_error().is_none() && !is_of_store(source),
+            Self::Io { source, .. } => source.raw_os_error().is_none() && self.of_store().is_none(),
             _ => true,
         }
     }
-}
-
-#[cfg(feature = "objects")]
-fn is_of_store(error: &io::Error) -> bool {
-    let inner = error.get_ref();
-    inner.is_some_and(|error| error.is::<object_store::Error>() || error.is::<StorageError>())
-}
-
-#[cfg(not(feature = "objects"))]
-const fn is_of_store(_: &io::Error) -> bool {
-    false
 }
 
 /// The user's code failed.

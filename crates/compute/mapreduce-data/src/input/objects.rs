@@ -159,6 +159,7 @@ fn of_store(location: &str, error: &object_store::Error) -> InputError {
 /// concurrently.
 #[cfg(feature = "parquet")]
 pub(super) struct Windows {
+    location: String,
     store: Arc<dyn ObjectStore>,
     runtime: &'static Runtime,
     path: Path,
@@ -177,6 +178,7 @@ impl Windows {
     pub(super) fn open(location: &str, len: u64) -> Result<Self, InputError> {
         let (base, key) = split_url(location)?;
         Ok(Self {
+            location: location.to_owned(),
             store: connect(base)?,
             runtime: runtime(location)?,
             path: parse(location, key)?,
@@ -218,7 +220,7 @@ impl Windows {
         let range = start..self.len.min(start + Self::BYTES);
         fetch(self.runtime, &self.store, &self.path, range)
             .wait()
-            .map_err(io::Error::other)
+            .map_err(|error| io::Error::other(explain(&self.location, &error)))
     }
 }
 
@@ -228,7 +230,25 @@ pub(super) fn open(location: &str, start: u64, end: u64) -> Result<Box<dyn Read>
     let (store, path) = (connect(base)?, parse(location, key)?);
     let range = start..end.max(start);
     let reader = ObjectReader::new(runtime(location)?, store, path, range);
-    Ok(Box::new(reader))
+    let location = location.to_owned();
+    Ok(Box::new(Explained { location, reader }))
+}
+
+/// A reader whose errors are classified as [`StorageError`]s.
+struct Explained {
+    location: String,
+    reader: ObjectReader,
+}
+
+impl Read for Explained {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.reader
+            .read(into)
+            .map_err(|error| match error.downcast() {
+                Ok(error) => io::Error::other(explain(&self.location, &error)),
+                Err(error) => error,
+            })
+    }
 }
 
 fn split_url(location: &str) -> Result<(&str, &str), InputError> {

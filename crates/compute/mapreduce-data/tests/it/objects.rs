@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use mapreduce_data::storage::{self, Created, Move};
 use mapreduce_data::{
-    Cancel, InputError, InputOptions, Progress, find_inputs, len_now, plan_splits,
+    Cancel, InputError, InputOptions, Progress, Reader, find_inputs, len_now, plan_splits,
 };
 use testkit::Process;
 
@@ -87,6 +87,32 @@ fn selected_in_a_store() {
             .iter()
             .map(|found| &found.location["s3://bucket/".len()..]);
         assert_eq!(keys.collect::<Vec<_>>().join(" "), expected, "{input}");
+    }
+}
+
+#[test]
+fn a_failure_of_the_store_is_not_blamed_on_the_file() {
+    let store = Store::start(|request| {
+        if request.method == "GET" {
+            request.headers.remove("authorization");
+        }
+        true
+    });
+    for name in ["a.txt", "a.txt.gz", "a.parquet"] {
+        store.put(&format!("bucket/{name}"), "long enough for a footer");
+    }
+    run_apart("objects::unreadable_in_a_store", &store.environment());
+}
+
+#[test]
+#[ignore = "started by the test above, which starts the store"]
+fn unreadable_in_a_store() {
+    for name in ["a.txt", "a.txt.gz", "a.parquet"] {
+        let options = InputOptions::default();
+        let planned = plan_splits(&[format!("s3://bucket/{name}")], &options);
+        let read = planned.and_then(|splits| Reader::open(&splits[0])?.next_block().map(drop));
+        let error = read.unwrap_err();
+        assert!(!error.is_lasting() && error.advice().is_some(), "{error:?}");
     }
 }
 
