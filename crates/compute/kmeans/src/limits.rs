@@ -14,6 +14,8 @@ pub(crate) const SHIFT_VALUES_MAX: usize = 1 << 22;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// Attempts of one task before the job fails.
 pub(crate) const ATTEMPTS_MAX: u32 = 100;
+/// Attempts of a mapper to read its part while an object store is unavailable.
+pub(crate) const READS_MAX: u32 = 16;
 /// How many processes are started to replace lost ones.
 pub(crate) const REPLACEMENTS_MAX: u32 = 100;
 /// Sampling rounds of k-means||.

@@ -17,14 +17,17 @@ use kmeans_kernels::{Isa, Scale};
 use kv_client::service::ServiceListener;
 use launch::RequireCertificate;
 use listen::Tls;
+use mapreduce_data::storage::StorageError;
 use stdx::Prng;
 use tokio_stream::Stream;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
-use crate::input::Segment;
 use crate::input::transform::Transform;
-use crate::limits::{ASSIGNMENTS_PER_MESSAGE, DIMENSION_MAX, MESSAGE_BYTES_MAX, PARTS_MAX};
+use crate::input::{InputError, Segment};
+use crate::limits::{
+    ASSIGNMENTS_PER_MESSAGE, DIMENSION_MAX, MESSAGE_BYTES_MAX, PARTS_MAX, READS_MAX,
+};
 use crate::part::{Part, Question, Sample, Sums};
 use crate::remote::journal::coordinates;
 use crate::remote::proto::worker_server::{Worker, WorkerServer};
@@ -174,8 +177,10 @@ impl State {
             let mut slot = lock(&slot);
             let mut part = match slot.take() {
                 Some(part) => part,
-                None => Part::read(&described.segments, &described.transform, threads, isa)
-                    .map_err(|error| Status::invalid_argument(stdx::error::describe(&error)))?,
+                None => despite_outages(|| {
+                    Part::read(&described.segments, &described.transform, threads, isa)
+                })
+                .map_err(|error| Status::invalid_argument(stdx::error::describe(&error)))?,
             };
             part.first_row = described.first_row;
             let result = work(&mut part);
@@ -195,6 +200,22 @@ impl State {
         let draw = (lock(&self.chance).next_u64() >> 11) as f64 / (1u64 << 53) as f64;
         draw < self.config.fail_probability
     }
+}
+
+/// Repeats a read while an object store is unavailable. The store's client backs off for some
+/// seconds before it reports that.
+fn despite_outages<T>(mut read: impl FnMut() -> Result<T, InputError>) -> Result<T, InputError> {
+    for _ in 1..READS_MAX {
+        match read() {
+            Err(InputError::Data(error))
+                if error.of_store().is_some_and(StorageError::is_passing) =>
+            {
+                tracing::warn!("reading again: {}", stdx::error::describe(&error));
+            }
+            other => return other,
+        }
+    }
+    read()
 }
 
 #[tonic::async_trait]
@@ -383,4 +404,31 @@ fn write_partitions(
         writeln!(file, "{center},{}", coordinates(&point))?;
     }
     files.iter_mut().try_for_each(std::io::Write::flush)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_outage_makes_a_mapper_read_again() {
+        let reads = |error: fn(String, String) -> StorageError| {
+            let mut count = 0;
+            let read = despite_outages::<()>(|| {
+                count += 1;
+                let error = std::io::Error::other(error(String::new(), String::new()));
+                Err(InputError::io("s3://bucket/a")(error))
+            });
+            assert!(read.is_err());
+            count
+        };
+        assert_eq!(
+            reads(|location, reason| StorageError::Away { location, reason }),
+            READS_MAX
+        );
+        assert_eq!(
+            reads(|location, reason| StorageError::Refused { location, reason }),
+            1
+        );
+    }
 }
