@@ -137,6 +137,13 @@ impl JobArgs {
             .flat_map(|step| step.expand(registry))
             .collect();
         let output = located(&self.output)?;
+        let is_bucket = storage::is_remote(&output) && Path::new(&output).iter().count() <= 2;
+        if steps.len() > 1 && is_bucket {
+            return Err(Error::new(format!(
+                "{output} is a whole bucket, and earlier steps write beside the output"
+            ))
+            .hint("add a prefix to --output, as in s3://bucket/result"));
+        }
         let mut jobs: Vec<Step> = Vec::new();
         for (number, step) in (1..).zip(&steps) {
             let mut request = self.request(step, registry, slots)?;

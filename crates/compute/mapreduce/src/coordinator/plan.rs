@@ -142,7 +142,8 @@ fn refuse_own_output(storage: &dyn Storage, splits: &[Split]) -> Result<(), Erro
             .is_ok_and(|folder| folder.starts_with(&output)),
         // There is no such directory yet.
         Some(Err(_)) => false,
-        None => format!("{folder}/").starts_with(&format!("{output}/")),
+        // By segments, because `s3://bucket//out` is `s3://bucket/out`.
+        None => Path::new(folder).starts_with(output),
     };
     match folders.iter().find(|folder| is_within(folder)) {
         Some(folder) => Err(

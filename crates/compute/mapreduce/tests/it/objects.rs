@@ -314,3 +314,15 @@ fn a_submission_is_repeated_if_the_coordinator_dies_before_it_replies() {
     assert!(submit.0.wait().unwrap().success());
     assert_eq!(found(&store, 1), expected(1, 1));
 }
+
+#[test]
+fn a_job_writes_neither_to_another_bucket_nor_over_its_input() {
+    let store = Store::start(|_| true);
+    store.put("lab/out/mr-out-0", "a\n");
+    let lab = Lab::new(1).on_store("s3://lab/", store.environment());
+    let text = failed(&lab.run("words", &["--then", "sort", "--overwrite"]));
+    assert!(text.contains("is a whole bucket"), "{text}");
+    let lab = lab.on_store("s3://lab//out", store.environment());
+    let text = failed(&lab.run("words", &["--input", OUTPUT, "--overwrite"]));
+    assert!(text.contains("is in the output"), "{text}");
+}
