@@ -38,13 +38,19 @@ pub fn check_run_output(
 ///
 /// # Errors
 ///
-/// If one is, or if two of them are the same file.
+/// If one is, if one is a URL, or if two of them are the same file.
 pub fn check_prediction_output(
     inputs: &[String],
     centroids: &str,
     targets: &[PathBuf],
 ) -> Result<(), JobError> {
     for (at, target) in targets.iter().enumerate() {
+        if is_remote(target) {
+            let target = target.display();
+            return Err(JobError::Options(format!(
+                "cannot write {target}: predictions go to a local file or to standard output"
+            )));
+        }
         if targets[..at]
             .iter()
             .any(|other| is_same_target(other, target))
@@ -116,4 +122,15 @@ fn check(inputs: &[String], targets: &[PathBuf]) -> Result<(), JobError> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prediction_is_not_written_to_a_store() {
+        let error = check_prediction_output(&[], "c.csv", &["s3://bucket/a".into()]).unwrap_err();
+        assert!(error.to_string().contains("local file"), "{error}");
+    }
 }
