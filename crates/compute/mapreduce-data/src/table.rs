@@ -37,6 +37,8 @@ pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
 #[cfg(feature = "parquet")]
 pub(crate) use json::cell as json_cell;
+#[cfg(feature = "parquet")]
+pub(crate) use json::suggested_kind;
 pub use layout::Layout;
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
 pub(crate) use sample::{

@@ -59,13 +59,17 @@ pub(crate) fn cell(value: &[u8]) -> Option<Cell<'_>> {
 
 /// The type that a sampled JSON value suggests for its column. JSON has no literal for NaN and the
 /// infinities, so they are written as strings.
-pub(super) fn suggested_kind(cell: &Cell<'_>) -> Kind {
-    match cell.kind() {
-        Kind::Text if matches!(Number::parse(cell.text()), Some(Number::Special(_))) => {
-            Kind::Number
-        }
-        kind => kind,
+pub(crate) fn suggested_kind(cell: &Cell<'_>) -> Kind {
+    match (cell.kind(), cell.text()) {
+        (Kind::Text, b"NaN" | b"Infinity" | b"-Infinity") => Kind::Number,
+        (kind, _) => kind,
     }
+}
+
+/// Whether a value is a string like `"inf"` or `"nan"`: a number among numbers, and otherwise a word.
+pub(super) fn is_ambiguous(cell: &Cell<'_>) -> bool {
+    suggested_kind(cell) == Kind::Text
+        && matches!(Number::parse(cell.text()), Some(Number::Special(_)))
 }
 
 #[cfg(test)]

@@ -56,6 +56,8 @@ struct File<'a> {
     first: Option<FirstRow>,
     /// Those of `columns` that hold formatted numbers or dates, and advice.
     formatted: Vec<(usize, String)>,
+    /// The JSON keys with [ambiguous](json::is_ambiguous) strings, which `columns` leaves out of account.
+    ambiguous: BTreeSet<String>,
     /// For each of `columns` in Parquet, the decimals of its seconds if it holds times.
     time_digits: Vec<Option<u32>>,
     /// Whether `format` comes from a job's manifest, so that no detection may change it.
@@ -298,6 +300,11 @@ impl<'a> Scan<'a> {
                 columns.add(&name, value.map_or(Kind::Null, |cell| cell.inferred()));
             }
         }
+        for name in self.files.iter().flat_map(|file| &file.ambiguous) {
+            if columns.all[columns.index[name]].kind != Kind::Number {
+                columns.add(name, Kind::Text);
+            }
+        }
         let mut gaps = BTreeMap::new();
         for file in named().filter(|file| file.format != Format::JsonLines) {
             let location = &file.splits[0].location;
@@ -355,6 +362,7 @@ impl<'a> File<'a> {
             columns: Vec::new(),
             first: None,
             formatted: Vec::new(),
+            ambiguous: BTreeSet::new(),
             time_digits: Vec::new(),
             is_recorded: false,
         }
@@ -423,7 +431,12 @@ impl<'a> File<'a> {
         let (mut columns, mut cells) = (Columns::default(), Vec::new());
         let objects = records.iter().filter_map(|(_, text)| json::members(text));
         for (name, cell) in objects.flatten() {
-            columns.add(&name, json::suggested_kind(&cell));
+            if json::is_ambiguous(&cell) {
+                columns.add(&name, Kind::Null);
+                self.ambiguous.insert(name.to_string());
+            } else {
+                columns.add(&name, json::suggested_kind(&cell));
+            }
             cells.resize_with(columns.all.len(), Vec::new);
             cells[columns.index[&*name]].push(cell);
         }

@@ -195,3 +195,17 @@ fn text_after_an_empty_sample_is_reported_when_it_is_ordered() {
         }
     }
 }
+
+#[test]
+fn json_words_like_inf_are_numbers_only_among_numbers() {
+    let world = &mut World::new();
+    let words = world.write(
+        "a.jsonl",
+        "{\"w\":\"inf\"}\n{\"w\":\"Inf\"}\n{\"w\":\"nan\"}\n",
+    );
+    let numbers = world.write("b.jsonl", "{\"w\":1}\n");
+    let job = builtin("groupby", &[("by", "w"), ("output", "csv")]);
+    let inputs = [words, numbers];
+    check(world, &job, &inputs[..1], "w,count\ninf,1\nInf,1\nnan,1\n");
+    check(world, &job, &inputs, "w,count\nInfinity,2\nNaN,1\n1,1\n");
+}

@@ -24,7 +24,7 @@ use crate::input::{Reader, parquet_decimals};
 use crate::progress::Cancel;
 use crate::split::{Format, Split};
 use crate::table::number::Number;
-use crate::table::{Cell, Decoder, Kind, Row, Schema};
+use crate::table::{Cell, Decoder, Kind, Row, Schema, suggested_kind};
 
 /// The encoded rows of one row group. They are held in memory.
 const ROW_GROUP_BYTES: usize = 16 << 20;
@@ -62,7 +62,8 @@ impl ColumnType {
             Kind::Number if parse::<i64>(text).is_ok() => Self::Int64,
             Kind::Number if text.iter().all(is_digit) => Self::BigInteger,
             Kind::Number if parse::<f64>(text).is_ok() => Self::Double,
-            Kind::Text if matches!(column, Kind::Number | Kind::Null) && is_special() => {
+            Kind::Text if column == Kind::Number && is_special() => Self::Double,
+            Kind::Text if column == Kind::Null && suggested_kind(cell) == Kind::Number => {
                 Self::Double
             }
             _ => Self::String,
