@@ -28,6 +28,8 @@ pub(crate) struct Slurm {
     name: String,
     memory: Option<ByteSize>,
     extra: Vec<String>,
+    /// The clusters that `sbatch` is told to use, separated by commas.
+    clusters: Option<String>,
     /// The workers' logs. It is in the current directory, which Slurm expects the nodes to share.
     logs: TempDir,
     /// The tasks that were seen in a failed state; `squeue` forgets them after a while.
@@ -50,6 +52,11 @@ impl Slurm {
             name: name.to_owned(),
             memory: args.worker_memory,
             extra: args.scheduler_args.clone(),
+            clusters: (clusters(&args.scheduler_args).map(str::to_owned)).or_else(|| {
+                std::env::var("SBATCH_CLUSTERS")
+                    .ok()
+                    .filter(|it| !it.is_empty())
+            }),
             logs: logs.map_err(LaunchError::of(
                 "create a directory for the workers' logs here",
             ))?,
@@ -101,7 +108,8 @@ impl Slurm {
         .map(str::to_owned)
         .to_vec();
         args.push(format!("--name={}", self.name));
-        let listing = tool::call("squeue", &args, "").await;
+        args.extend(self.clusters.iter().map(|all| format!("--clusters={all}")));
+        let listing = tool::call_unfiltered("squeue", &args).await;
         let Ok(listing) = listing.inspect_err(|error| tracing::warn!("{error}")) else {
             return Ok(None);
         };
@@ -128,7 +136,8 @@ impl Slurm {
     /// Counts the tasks in the output of `squeue`, and records the failed ones.
     fn read(&mut self, listing: &str) -> Census {
         let mut census = Census::default();
-        for line in listing.lines() {
+        // Some versions name each cluster despite `--noheader`.
+        for line in listing.lines().filter(|line| !line.starts_with("CLUSTER:")) {
             let mut fields = line.trim().splitn(3, ' ');
             let (Some(task), Some(state)) = (fields.next(), fields.next()) else {
                 continue;
@@ -172,10 +181,30 @@ impl Slurm {
     }
 
     pub(crate) async fn cancel(&self) -> Result<(), LaunchError> {
-        tool::call("scancel", &[format!("--name={}", self.name)], "")
-            .await
-            .map(drop)
+        let name = format!("--name={}", self.name);
+        let Some(clusters) = &self.clusters else {
+            return tool::call_unfiltered("scancel", &[name]).await.map(drop);
+        };
+        let mut result = Ok(());
+        for cluster in clusters.split(',') {
+            let args = [name.clone(), format!("--clusters={cluster}")];
+            result = result.and(tool::call_unfiltered("scancel", &args).await.map(drop));
+        }
+        result
     }
+}
+
+/// The value of the last `--clusters`, `--cluster` or `-M` among the arguments of `sbatch`.
+fn clusters(args: &[String]) -> Option<&str> {
+    let value = |(at, arg): (usize, &'_ String)| match arg.as_str() {
+        "--clusters" | "--cluster" | "-M" => Some((at + 1, 0)),
+        _ => ["--clusters=", "--cluster=", "-M"]
+            .into_iter()
+            .find(|flag| arg.starts_with(flag))
+            .map(|flag| (at, flag.len())),
+    };
+    let (at, start) = args.iter().enumerate().rev().find_map(value)?;
+    Some(&args.get(at)?[start..])
 }
 
 /// The batch script. It carries the key, because Slurm shows a script only to its owner and to
@@ -192,4 +221,18 @@ fn script(submission: &Submission<'_>) -> String {
     }
     let command: Vec<String> = submission.command.iter().map(quote).collect();
     script + &format!("TMPDIR=$dir {} --tls-dir \"$dir\"\n", command.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_is_found_in_every_spelling() {
+        for line in ["-Mb", "-M b", "--cluster b", "-Ma --time=5 --clusters=b"] {
+            let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            assert_eq!(clusters(&args), Some("b"), "{line}");
+        }
+        assert_eq!(clusters(&["--cluster-constraint=x".to_owned()]), None);
+    }
 }

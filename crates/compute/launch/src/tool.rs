@@ -17,7 +17,28 @@ pub(crate) async fn call(
     args: &[String],
     input: &str,
 ) -> Result<String, LaunchError> {
-    let mut child = Command::new(program)
+    run(Command::new(program), program, args, input).await
+}
+
+/// Runs a Slurm command without the user's defaults for it. A filter such as `SQUEUE_PARTITION`
+/// would hide the workers, which would then be submitted again and again.
+pub(crate) async fn call_unfiltered(program: &str, args: &[String]) -> Result<String, LaunchError> {
+    let (mut command, prefix) = (Command::new(program), program.to_uppercase() + "_");
+    for (name, _) in std::env::vars_os() {
+        if name.as_encoded_bytes().starts_with(prefix.as_bytes()) {
+            command.env_remove(name);
+        }
+    }
+    run(command, program, args, "").await
+}
+
+async fn run(
+    mut command: Command,
+    program: &str,
+    args: &[String],
+    input: &str,
+) -> Result<String, LaunchError> {
+    let mut child = command
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

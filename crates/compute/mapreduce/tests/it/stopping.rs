@@ -1,5 +1,6 @@
 //! Interrupting `run`, and cleaning up after one that was killed.
 
+use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Stdio};
 
 use tokio::signal::unix::{self, SignalKind};
@@ -78,4 +79,41 @@ fn the_claim_of_a_job_that_was_handed_in_is_left_alone() {
     assert!(text.contains("add --overwrite to replace it"), "{text}");
     assert!(claim.exists());
     succeeded(&lab.run("words", &["--workers", "1", "--overwrite"]));
+}
+
+#[test]
+fn slurm_workers_are_found_and_cancelled_on_the_cluster_that_has_them() {
+    let lab = Lab::new(1);
+    for (name, body) in [
+        ("sbatch", "while read -r line; do :; done"),
+        ("squeue", "echo CLUSTER: big; echo 1_1 PENDING Priority"),
+        ("scancel", ""),
+    ] {
+        let filter = name.to_uppercase() + "_PARTITION";
+        let log = format!("echo {name}${filter} $* >>calls");
+        std::fs::write(lab.path(name), format!("#!/bin/sh\n{log}\n{body}\n")).unwrap();
+        std::fs::set_permissions(lab.path(name), PermissionsExt::from_mode(0o755)).unwrap();
+    }
+    let on = "-w 1 --on slurm --advertise 127.0.0.1 --scheduler-arg=-Mbig";
+    let mut command = lab.command("words", &on.split(' ').collect::<Vec<_>>());
+    command.current_dir(lab.path("")).env("PATH", lab.path(""));
+    command.envs([("SQUEUE_PARTITION", "x"), ("SCANCEL_PARTITION", "x")]);
+    command.stderr(std::fs::File::create(lab.path("log")).unwrap());
+    let mut run = Process(command.spawn().unwrap());
+    let read = |name| std::fs::read_to_string(lab.path(name)).unwrap();
+    eventually("the worker is pending", || {
+        read("log").contains("workers: 0 running")
+    });
+    assert!(
+        read("log").contains("1 waiting (Priority)"),
+        "{}",
+        read("log")
+    );
+    run.signal("-TERM");
+    run.0.wait().unwrap();
+    let calls = read("calls");
+    for program in ["squeue ", "scancel "] {
+        let is_right = |call: &str| call.starts_with(program) && call.ends_with("--clusters=big");
+        assert!(calls.lines().any(is_right), "{calls}");
+    }
 }
