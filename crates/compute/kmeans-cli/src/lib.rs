@@ -24,14 +24,15 @@ use kmeans::{Checkpoint, Dataset, Event, Init, InputError, Model, Options, Outco
 use kv::service::ServiceArgs;
 use launch::{Fleet, LaunchArgs};
 use listen::{Demand, Tls};
-use tokio::signal::unix::{SignalKind, signal};
 
 mod clusters;
 mod in_process;
 mod reading;
 mod scheduled;
+mod stop;
 
 use reading::{ModelArgs, ReadingArgs};
+use stop::interrupted;
 
 /// Arguments of `kontiki kmeans`.
 #[derive(Args, Clone, Debug)]
@@ -333,19 +334,6 @@ async fn job(mut args: RunArgs) -> Result<ExitCode> {
         code = interrupted(), if dataset.has_copies() => code,
         done = work(&setup, &context) => done.map(|()| ExitCode::SUCCESS),
     }
-}
-
-/// Waits for SIGINT or SIGTERM, and returns the exit code that a shell reports for it.
-async fn interrupted() -> Result<ExitCode> {
-    let listen = |kind| signal(kind).context("cannot watch for signals");
-    let (mut interrupt, mut terminate) = (
-        listen(SignalKind::interrupt())?,
-        listen(SignalKind::terminate())?,
-    );
-    Ok(ExitCode::from(tokio::select! {
-        _ = interrupt.recv() => 130,
-        _ = terminate.recv() => 143,
-    }))
 }
 
 /// Runs one job and writes its results.

@@ -17,14 +17,13 @@ impl Signals {
     /// Installs the handlers, so that the signals no longer terminate the process.
     pub(crate) fn listen() -> Result<Self, Error> {
         let listen = |kind| signal(kind).context("cannot watch for signals");
-        let hangup = SignalKind::hangup();
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
-            hangup: if is_ignored(hangup) {
+            hangup: if launch::is_hangup_ignored() {
                 None
             } else {
-                Some(listen(hangup)?)
+                Some(listen(SignalKind::hangup())?)
             },
         })
     }
@@ -43,12 +42,4 @@ impl Signals {
             _ = hangup => "SIGHUP",
         }
     }
-}
-
-/// Whether this process was started with a signal ignored, as far as the system reports it.
-fn is_ignored(kind: SignalKind) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask >> (kind.as_raw_value() - 1) & 1 == 1)
 }
