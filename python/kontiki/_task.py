@@ -196,10 +196,12 @@ class Task:
 
     def count(self, records: list[Any]) -> list[Any]:
         """Lists keys up to the first pair that cannot be counted. Returns the unmapped records."""
-        rest, checked, one, text = iter(records), None, 1, str
+        mapper, rest, checked, one, text = self.mapper, iter(records), None, 1, str
         for _ in range(0, len(records), LISTED_RECORDS):
             keys: list[str] = []
-            for result in map(self.mapper, itertools.islice(rest, LISTED_RECORDS)):
+            for record in itertools.islice(rest, LISTED_RECORDS):
+                # Within `map`, a StopIteration from the mapper would end this loop unnoticed.
+                result = mapper(record)
                 if type(result) is not checked:
                     if result is None:
                         continue
@@ -228,8 +230,9 @@ class Task:
             self.out.write(b"\t%b\n" % line)
 
     def collect(self, records: list[Any]) -> None:
-        groups, checked = self.groups, None
-        for result in map(self.mapper, records):
+        mapper, groups, checked = self.mapper, self.groups, None
+        for record in records:
+            result = mapper(record)
             # Every result is usually a generator, so one check does for all.
             if type(result) is not checked:
                 if result is None:
@@ -274,7 +277,11 @@ class Task:
         ones = itertools.repeat(1, count)
         if self.combiner is None or count < COMBINED_VALUES_MIN:
             return key, ones
-        return key, self.combined(key, ones)
+        try:
+            return key, self.combined(key, ones)
+        except StopIteration as error:
+            # The caller's `map` would take it for the end of the key's values.
+            raise RuntimeError("the combiner raised StopIteration") from error
 
     def reduce(self, source: BinaryIO) -> None:
         fields = (line.split(b"\t") for line in source)
@@ -293,13 +300,18 @@ def main() -> None:
     if job["version"] != sys.version_info[:2]:
         sys.exit(f"the job needs Python {job['version']}; this worker has {sys.version_info[:2]}")
     sys.path += [entry for entry in job["path"] if entry not in sys.path]
-    with open(os.dup(1), "wb", BATCH_BYTES) as out, open(0, "rb", BATCH_BYTES) as source:
+    with open(os.dup(1), "wb", BATCH_BYTES) as out, open(os.dup(0), "rb", BATCH_BYTES) as source:
+        # A program that a function starts, such as ssh or ffmpeg, must not consume the records.
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         # Whatever the functions print goes to the job's logs, not into its data.
         os.dup2(2, 1)
         task = Task(job, out)
         # At the default of 700 new objects, the collector keeps traversing the buffered values.
         gc.set_threshold(50_000)
-        (task.map if stage == "map" else task.reduce)(source)
+        try:
+            (task.map if stage == "map" else task.reduce)(source)
+        except SystemExit as error:
+            raise RuntimeError("a function called exit() before the end of its input") from error
 
 
 if __name__ == "__main__":

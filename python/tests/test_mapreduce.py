@@ -5,6 +5,7 @@ import itertools
 import json
 import pickle
 import random
+import subprocess
 import tempfile
 import unittest
 from collections import Counter
@@ -132,6 +133,31 @@ class Jobs(unittest.TestCase):
         job: dict[str, Any] = {"input": self.write("in.txt", "ab\n"), "workers": 1}
         with self.assertRaisesRegex(kontiki.KontikiError, "zero\nhint: pass output= to keep.*$"):
             kontiki.mapreduce(lambda line: [(line, 1 / 0)], options=["--max-failures=1"], **job)
+
+    def test_a_function_cannot_drop_records_unnoticed(self) -> None:
+        path = self.write("in.txt", "a\n" * 200 + "last\n")
+        job: dict[str, Any] = {"input": path, "workers": 1, "options": ["--max-failures=1"]}
+
+        def failing(error: type[BaseException], value: int) -> Any:
+            def mapper(line: str) -> Any:
+                if line == "last":
+                    raise error
+                return [(line, value)]
+
+            return mapper
+
+        for error, value in [(StopIteration, 1), (StopIteration, 2), (SystemExit, 1)]:
+            with self.assertRaisesRegex(kontiki.KontikiError, error.__name__):
+                kontiki.mapreduce(failing(error, value), total, **job)
+
+    def test_a_program_that_the_mapper_starts_gets_no_records(self) -> None:
+        path = self.write("in.txt", "first\n" + ("a" * 999 + "\n") * 2000)
+
+        def mapper(line: str) -> Any:
+            return [{"read": len(subprocess.check_output("cat"))}] if line == "first" else []
+
+        result = kontiki.mapreduce(mapper, input=path, workers=1)
+        self.assertEqual(list(result.rows()), [{"read": 0}])
 
     def test_keys_keep_their_order_and_equality(self) -> None:
         numbers = [
