@@ -19,7 +19,7 @@ import struct
 import sys
 from binascii import a2b_base64, b2a_base64
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from functools import partial
 from json.encoder import encode_basestring
@@ -36,6 +36,8 @@ COMBINED_VALUES_MIN = 32
 BUFFERED_VALUES_MAX = 500_000
 # The records whose keys are listed at once, while they are in the CPU's cache.
 LISTED_RECORDS = 128
+# The first records of a task, whose pairs are checked. Checking all would slow the mapper down.
+CHECKED_RECORDS = 100
 # A longer list of keys is written as several lines.
 LIST_BYTES_MAX = 1 << 20
 
@@ -180,11 +182,24 @@ class Task:
                 for record in records:
                     _write_rows(_yielded(self.mapper(record), "mapper"), self.out)
                 continue
-            self.collect(self.count(records) if self.is_counting else records)
+            if number == 1:
+                self.add(self.checked_pairs, records[:CHECKED_RECORDS])
+                del records[:CHECKED_RECORDS]
+            self.add(self.mapper, records)
             if number % BATCHES_PER_COMBINE == 0:
                 self.shrink()
         self.combine(2)
         self.flush()
+
+    def checked_pairs(self, record: Any) -> Iterator[Any]:
+        """Catches a dict or a string of length 2, which would otherwise be unpacked as a pair."""
+        for pair in _yielded(self.mapper(record), "mapper"):
+            if isinstance(pair, dict | set | str | bytes):
+                raise TypeError(f"with a reducer, the mapper must yield pairs, not {pair!r}")
+            yield pair
+
+    def add(self, mapper: Callable[[Any], Any], records: list[Any]) -> None:
+        self.collect(mapper, self.count(mapper, records) if self.is_counting else records)
 
     def shrink(self) -> None:
         if self.combiner is not None:
@@ -194,9 +209,9 @@ class Task:
                     return
         self.flush()
 
-    def count(self, records: list[Any]) -> list[Any]:
+    def count(self, mapper: Callable[[Any], Any], records: list[Any]) -> list[Any]:
         """Lists keys up to the first pair that cannot be counted. Returns the unmapped records."""
-        mapper, rest, checked, one, text = self.mapper, iter(records), None, 1, str
+        rest, checked, one, text = iter(records), None, 1, str
         for _ in range(0, len(records), LISTED_RECORDS):
             keys: list[str] = []
             for record in itertools.islice(rest, LISTED_RECORDS):
@@ -229,8 +244,8 @@ class Task:
         elif keys:
             self.out.write(b"\t%b\n" % line)
 
-    def collect(self, records: list[Any]) -> None:
-        mapper, groups, checked = self.mapper, self.groups, None
+    def collect(self, mapper: Callable[[Any], Any], records: list[Any]) -> None:
+        groups, checked = self.groups, None
         for record in records:
             result = mapper(record)
             # Every result is usually a generator, so one check does for all.

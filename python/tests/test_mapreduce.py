@@ -84,6 +84,12 @@ class Tasks(unittest.TestCase):
             expected = sorted(itertools.chain(*lines), key=lambda pair: order(pair[0]))
             self.assertEqual(repr(found), repr(expected))
 
+    def test_a_dict_is_not_taken_for_a_pair(self) -> None:
+        functions = pickle.dumps((pairs_of, total, None, None))
+        task = _task.Task({"functions": functions, "with_path": False, "rows": False}, io.BytesIO())
+        with self.assertRaisesRegex(TypeError, "must yield pairs"):
+            task.map(io.BytesIO(b'[{"user": "ann", "n": 5}]\n'))
+
 
 class Jobs(unittest.TestCase):
     def setUp(self) -> None:
