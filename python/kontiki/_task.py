@@ -21,6 +21,7 @@ from binascii import a2b_base64, b2a_base64
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
+from fractions import Fraction
 from functools import partial
 from json.encoder import encode_basestring
 from operator import itemgetter
@@ -68,6 +69,9 @@ def order(key: Any) -> bytes:
         return b"z" + key.astimezone(datetime.timezone.utc).isoformat().encode() + _END
     if isinstance(key, datetime.date):
         return b"d" + key.isoformat().encode() + _END
+    if isinstance(key, Decimal | Fraction):
+        is_finite = isinstance(key, Fraction) or key.is_finite()
+        return b"1" + _number(Fraction(key) if is_finite else float(key))
     if type(key).__module__ == "numpy" and not isinstance(key.item(), type(key)):
         return order(key.item())
     raise TypeError(
@@ -95,8 +99,8 @@ def _string(order: bytes) -> str:
     return data.decode(errors="surrogatepass")
 
 
-def _number(number: float) -> bytes:
-    """The nearest float's bits in sort order, then whatever a large integer differs from it by."""
+def _number(number: float | Fraction) -> bytes:
+    """The nearest float's bits in sort order, then what tells apart the numbers around it."""
     if number != number:
         return b"nan"
     nearest = float(number) + 0.0
@@ -104,7 +108,15 @@ def _number(number: float) -> bytes:
     head = b"%016x" % (bits ^ (2**64 - 1 if nearest < 0 else 2**63))
     if nearest == number:
         return head + b"="
-    return head + (b"<" if number < nearest else b">") + _number(number - int(nearest))
+    head += b"<" if number < nearest else b">"
+    if abs(nearest) >= 2**53:
+        return head + _number(number - int(nearest))
+    # A continued fraction is finite, and sorts by its terms if their signs alternate.
+    (numerator, denominator), sign = number.as_integer_ratio(), 1
+    while denominator:
+        head += _number(sign * (numerator // denominator))
+        numerator, denominator, sign = denominator, numerator % denominator, -sign
+    return head + _number(sign * float("inf"))
 
 
 def _to_json(value: Any) -> Any:

@@ -10,6 +10,8 @@ import tempfile
 import unittest
 from collections import Counter
 from collections.abc import Iterator
+from decimal import Decimal
+from fractions import Fraction
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -180,7 +182,12 @@ class Jobs(unittest.TestCase):
         ]
         texts = ["", "\0", "\t", "\x0b", "a", "a\n", "a b", "\u00e9", "\U0001f600"]
         pairs = list(itertools.product(texts[:5], numbers[:6]))
-        groups: list[list[Any]] = [numbers, texts, pairs]
+        tiny = Fraction(1, 10**30)
+        exact = [
+            Fraction(n) + k * tiny for n in ["-1/3", "0.1", 1, 2**53 + 1] for k in range(-2, 3)
+        ]
+        decimals = map(Decimal, ["0.1", "0.10", "-0.5", "1", "-Infinity"])
+        groups: list[list[Any]] = [[*numbers, *exact, *decimals, 0.1], texts, pairs]
         for keys in groups:
             for a, b in itertools.product(keys, repeat=2):
                 self.assertEqual((order(a) < order(b), order(a) == order(b)), (a < b, a == b))
