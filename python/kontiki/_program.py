@@ -16,7 +16,8 @@ def program() -> Path:
     found = os.environ.get("KONTIKI_PROGRAM") or _installed() or shutil.which("kontiki")
     if not found:
         raise KontikiError("cannot find the kontiki program: install the wheel again")
-    return Path(found)
+    # A name without a directory is looked up on `PATH`.
+    return Path(shutil.which(found) or found)
 
 
 @functools.cache

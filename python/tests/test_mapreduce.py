@@ -167,6 +167,10 @@ class Jobs(unittest.TestCase):
         result = kontiki.mapreduce(mapper, input=path, workers=1)
         self.assertEqual(list(result.rows()), [{"read": 0}])
 
+    def test_the_program_may_be_named_without_its_directory(self) -> None:
+        with mock.patch.dict("os.environ", KONTIKI_PROGRAM="sh"):
+            self.assertTrue(kontiki.program().is_file())
+
     def test_keys_keep_their_order_and_equality(self) -> None:
         numbers = [
             float("-inf"),
@@ -184,7 +188,9 @@ class Jobs(unittest.TestCase):
         pairs = list(itertools.product(texts[:5], numbers[:6]))
         tiny = Fraction(1, 10**30)
         exact = [
-            Fraction(n) + k * tiny for n in ["-1/3", "0.1", 1, 2**53 + 1] for k in range(-2, 3)
+            Fraction(n) + k * tiny
+            for n in ["-1/3", "0.1", "1", f"{2**53 + 1}"]
+            for k in range(-2, 3)
         ]
         decimals = map(Decimal, ["0.1", "0.10", "-0.5", "1", "-Infinity"])
         groups: list[list[Any]] = [[*numbers, *exact, *decimals, 0.1], texts, pairs]
