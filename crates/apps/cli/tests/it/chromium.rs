@@ -104,7 +104,16 @@ impl Chromium {
 
     /// Opens another tab for the same visitor.
     pub(crate) fn tab(&mut self, person: &str, address: &str) -> Tab {
-        let params = json!({"url": "about:blank", "browserContextId": person, "newWindow": true});
+        self.open(person, address, "newWindow")
+    }
+
+    /// Opens a hidden tab, as a middle click does.
+    pub(crate) fn background_tab(&mut self, person: &str, address: &str) -> Tab {
+        self.open(person, address, "background")
+    }
+
+    fn open(&mut self, person: &str, address: &str, mode: &str) -> Tab {
+        let params = json!({"url": "about:blank", "browserContextId": person, mode: true});
         let target = self.call(None, "Target.createTarget", &params);
         let params = json!({"targetId": target["targetId"], "flatten": true});
         let session = self.call(None, "Target.attachToTarget", &params);

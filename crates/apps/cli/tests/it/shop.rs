@@ -172,3 +172,24 @@ fn a_long_price_fits_on_one_line_of_a_card_on_a_phone() {
          return text.getClientRects().length == 1 })()",
     );
 }
+
+#[test]
+fn a_tab_opened_in_the_background_holds_no_connection_until_it_is_shown() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mut browser) = Chromium::start(dir.path()) else {
+        return;
+    };
+    let (market, web) = (free_address(), free_address());
+    let _server = serve(dir.path(), &market, &web);
+    let shop = format!("http://{web}");
+    let first = join(&mut browser, &shop, "Anna");
+    let tab = browser.background_tab(&first.person, "about:blank");
+    let count = "streams = 0; EventSource = class { constructor() { streams++ } close() {} }";
+    let script = serde_json::json!({ "source": count });
+    browser.send(&tab, "Page.enable", &serde_json::json!({}));
+    browser.send(&tab, "Page.addScriptToEvaluateOnNewDocument", &script);
+    browser.go(&tab, &format!("{shop}/news"));
+    assert_eq!(browser.ask(&tab, "document.hidden && streams"), 0);
+    browser.send(&tab, "Page.bringToFront", &serde_json::json!({}));
+    browser.expect(&tab, "streams == 1");
+}

@@ -72,6 +72,9 @@ if (after !== undefined) {
   let last = after;
   let live;
   const listen = () => {
+    live?.close();
+    // Browsers make six connections to a server: hidden tabs would take them all.
+    if (document.hidden) return;
     live = new EventSource(`/news/live?after=${last}`);
     live.onmessage = (event) => {
       last = event.lastEventId;
@@ -91,9 +94,5 @@ if (after !== undefined) {
     }
   };
   listen();
-  // Browsers make six connections to a server: hidden tabs would take them all.
-  document.addEventListener('visibilitychange', () => {
-    live.close();
-    if (!document.hidden) listen();
-  });
+  document.addEventListener('visibilitychange', listen);
 }
