@@ -50,13 +50,13 @@ fn proxy(dir: &Path, pages: [&str; 2], calls: [&str; 2]) -> Option<Process> {
 }
 
 #[test]
-fn news_come_at_once_through_nginx() {
+fn news_come_at_once_through_nginx_also_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let [market, web, front, calls] = [(); 4].map(|()| free_address());
     let Some(_proxy) = proxy(dir.path(), [&front, &web], [&calls, &market]) else {
         return;
     };
-    let _server = serve(dir.path(), &market, &web);
+    let mut server = serve(dir.path(), &market, &web);
     let streams = ["bench", "streams", "--market", &calls, "50"];
     let heard = kontiki(dir.path(), &streams).output().unwrap();
     let said = String::from_utf8_lossy(&heard.stdout);
@@ -75,6 +75,16 @@ fn news_come_at_once_through_nginx() {
     browser.press(&seller, "Publish the listing", 1);
     browser.see(&seller, "5 left");
     let news = browser.tab(&seller.person, &format!("{shop}/news"));
+    server.0.kill().unwrap();
+    server.0.wait().unwrap();
+    testkit::eventually("nginx refuses the stream with 502", || {
+        let log = fs::read_to_string(dir.path().join("nginx.log")).unwrap();
+        let is_stream =
+            |line: &&str| line.contains("connect() failed") && line.contains("/news/live");
+        // One for each of the seller's tabs.
+        log.lines().filter(is_stream).count() >= 2
+    });
+    let _server = serve(dir.path(), &market, &web);
     let buyer = join(&mut browser, &shop, "Anna");
     // Item 1 belongs to the stream test.
     browser.go(&buyer, &format!("{shop}/items/2"));

@@ -70,12 +70,23 @@ if (after !== undefined) {
     return link;
   };
   let last = after;
+  const [PAUSE_MIN_MS, PAUSE_MAX_MS] = [1000, 30000];
+  let pause = PAUSE_MIN_MS;
   let live;
+  let retry;
   const listen = () => {
+    clearTimeout(retry);
     live?.close();
     // Browsers make six connections to a server: hidden tabs would take them all.
     if (document.hidden) return;
     live = new EventSource(`/news/live?after=${last}`);
+    live.onopen = () => (pause = PAUSE_MIN_MS);
+    // A browser retries a lost connection, but gives up after an error status such as a proxy's 502.
+    live.onerror = () => {
+      if (live.readyState !== EventSource.CLOSED) return;
+      retry = setTimeout(listen, pause);
+      pause = Math.min(2 * pause, PAUSE_MAX_MS);
+    };
     live.onmessage = (event) => {
       last = event.lastEventId;
       show(JSON.parse(event.data));
