@@ -483,3 +483,19 @@ fn typing_in_a_browser_reaches_the_input_after_a_click_on_an_exit() {
         assert_eq!(browser.ask(&tab, &script), "line", "{exit}");
     }
 }
+
+#[test]
+fn a_reconnecting_browser_does_not_reveal_an_unsent_password() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mut browser) = Chromium::start(dir.path()) else {
+        return;
+    };
+    let game = Game::start(kontiki(), &dir.path().join("game"), "");
+    let tab = browser.person(&format!("{}/", game.web));
+    browser.see(&tab, "Gates:");
+    browser.ask(&tab, "['ann', 'yes'].forEach(send)");
+    browser.expect(&tab, "line.type == 'password'");
+    browser.ask(&tab, "line.value = 'secret1'; socket.close()");
+    browser.expect(&tab, "line.type == 'text'");
+    assert_eq!(browser.ask(&tab, "line.value"), "");
+}

@@ -67,7 +67,14 @@ impl App {
         match news {
             News::Text(pieces) => self.add(pieces),
             News::Prompt(prompt) => self.prompt = prompt,
-            News::Secret(on) => self.is_secret = on,
+            News::Secret(on) => {
+                // A reconnection or a restart ends the dialog, and must not reveal a half-typed
+                // password.
+                if self.is_secret && !on {
+                    self.set_line("");
+                }
+                self.is_secret = on;
+            }
             News::Scene(scene) => self.scene = Some(scene),
             News::Vitals(vitals) => self.vitals = Some(vitals),
             News::Connected(on) => self.is_connected = on,
@@ -274,6 +281,17 @@ mod tests {
 
     fn line(app: &App) -> String {
         app.line.iter().collect()
+    }
+
+    #[test]
+    fn an_unsent_password_is_discarded_when_its_dialog_ends() {
+        let mut app = App::default();
+        app.hear(News::Secret(true));
+        write(&mut app, "secret1");
+        app.hear(News::Secret(true));
+        assert_eq!(line(&app), "secret1");
+        app.hear(News::Secret(false));
+        assert_eq!(line(&app), "");
     }
 
     #[test]
