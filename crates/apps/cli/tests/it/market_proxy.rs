@@ -12,25 +12,45 @@ use crate::shop::{join, serve};
 
 /// Starts a proxy for pages and one for calls, if this machine has nginx.
 fn proxy(dir: &Path, pages: [&str; 2], calls: [&str; 2]) -> Option<Process> {
-    let nginx = testkit::peers::program("nginx")?;
     let ([front, web], [calls, market]) = (pages, calls);
+    let servers = format!(
+        "server {{ listen {front}; location / {{\n\
+           proxy_pass http://{web};\n\
+           proxy_set_header Host $host;\n\
+           proxy_set_header X-Forwarded-Proto $scheme;\n\
+           proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;\n\
+         }} }}\n\
+         server {{ listen {calls} http2; location /kontiki.market.classic.v1.Market/ {{\n\
+           grpc_pass grpc://{market};\n\
+         }} }}"
+    );
+    nginx(dir, front, &servers)
+}
+
+/// Serves `target` under a path prefix, if this machine has nginx. Also returns the page's URL.
+pub(crate) fn under_prefix(dir: &Path, target: &str) -> Option<(Process, String)> {
+    let front = free_address();
+    let servers = format!(
+        "server {{ listen {front}; location /prefix/ {{\n\
+           proxy_pass {target}/;\n\
+           proxy_http_version 1.1;\n\
+           proxy_set_header Upgrade $http_upgrade;\n\
+           proxy_set_header Connection upgrade;\n\
+         }} }}"
+    );
+    let process = nginx(dir, &front, &servers)?;
+    Some((process, format!("http://{front}/prefix/")))
+}
+
+/// Starts nginx with these `server` blocks, and waits until it listens on `front`.
+fn nginx(dir: &Path, front: &str, servers: &str) -> Option<Process> {
+    let nginx = testkit::peers::program("nginx")?;
     let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let folders = folders.map(|it| format!("{it}_temp_path {};", dir.join(it).display()));
     let text = format!(
         "pid {dir}/nginx.pid; error_log {dir}/nginx.log; daemon off; master_process off;\n\
          events {{}}\n\
-         http {{\n\
-           access_log off; {}\n\
-           server {{ listen {front}; location / {{\n\
-             proxy_pass http://{web};\n\
-             proxy_set_header Host $host;\n\
-             proxy_set_header X-Forwarded-Proto $scheme;\n\
-             proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;\n\
-           }} }}\n\
-           server {{ listen {calls} http2; location /kontiki.market.classic.v1.Market/ {{\n\
-             grpc_pass grpc://{market};\n\
-           }} }}\n\
-         }}\n",
+         http {{ access_log off; {} {servers} }}\n",
         folders.join(" "),
         dir = dir.display(),
     );

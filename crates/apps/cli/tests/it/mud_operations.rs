@@ -12,6 +12,7 @@ use rustix::process::{Signal, kill_process};
 use crate::chromium::Chromium;
 use crate::cluster::{Cluster, Process, free_ports, kontiki, run, wait_until};
 use crate::market;
+use crate::market_proxy::under_prefix;
 use crate::tls::{Certificates, flag, said};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -498,4 +499,19 @@ fn a_reconnecting_browser_does_not_reveal_an_unsent_password() {
     browser.ask(&tab, "line.value = 'secret1'; socket.close()");
     browser.expect(&tab, "line.type == 'text'");
     assert_eq!(browser.ask(&tab, "line.value"), "");
+}
+
+#[test]
+fn both_clients_play_under_a_path_prefix() {
+    let dir = tempfile::tempdir().unwrap();
+    let game = Game::start(kontiki(), &dir.path().join("game"), "");
+    let Some((_proxy, url)) = under_prefix(dir.path(), &game.web) else {
+        return;
+    };
+    Dialog::start(kontiki().args(["mud", "play", &url])).sign_up("ann");
+    let Some(mut browser) = Chromium::start(dir.path()) else {
+        return;
+    };
+    let tab = browser.person(&url);
+    browser.see(&tab, "Gates:");
 }

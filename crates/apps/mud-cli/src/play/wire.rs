@@ -55,6 +55,8 @@ pub(super) enum News {
 #[derive(Debug)]
 pub(super) struct Target {
     address: String,
+    /// The path under which a proxy serves the game, without a final slash.
+    prefix: String,
     tls: Option<Tls>,
 }
 
@@ -62,14 +64,18 @@ impl Target {
     /// Accepts host:port or a URL.
     pub(super) fn new(address: &str, tls: Option<Tls>) -> Self {
         let address = address.split_once("://").map_or(address, |(_, rest)| rest);
-        let address = address.trim_end_matches('/').to_owned();
-        Self { address, tls }
+        let (address, prefix) = address.split_at(address.find('/').unwrap_or(address.len()));
+        Self {
+            address: address.to_owned(),
+            prefix: prefix.trim_end_matches('/').to_owned(),
+            tls,
+        }
     }
 
     pub(super) async fn connect(&self) -> Result<Socket> {
         let hint = "is `kontiki mud serve` running there, and is this the port of its --web?";
         let unreachable = |why: String| {
-            let text = format!("there is no game at {}: {why}", self.address);
+            let text = format!("there is no game at {}{}: {why}", self.address, self.prefix);
             Hint::new(text, hint)
         };
         let connected = async {
@@ -77,13 +83,13 @@ impl Target {
                 Some(tls) => tls.connect(&self.address).await?,
                 None => TcpStream::connect(&self.address).await?.into(),
             };
-            let address = format!("ws://{}/play", self.address);
+            let address = format!("ws://{}{}/play", self.address, self.prefix);
             let greeted = tokio_tungstenite::client_async(address, stream).await;
             let (socket, _) = greeted.map_err(|error| match error {
                 Error::Http(answer) if answer.status() == 400 && self.tls.is_none() => {
                     io::Error::other(
-                        "the server requires TLS: pass --tls-dir with a directory that holds its \
-                         ca.crt",
+                        "the server requires TLS (pass --tls-dir with a directory that holds its \
+                         ca.crt), or a proxy does not forward WebSocket upgrades",
                     )
                 }
                 error => io::Error::other(error),
