@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use clap::builder::ArgPredicate;
 use cli_base::error::Hint;
 use cli_base::http::{HttpArgs, check_addresses, join_port};
 use cli_base::process::{READY, Signals};
 use kv::store::Location;
-use listen::{Demand, Reach, Tls};
+use listen::{Demand, Protocol, Reach, Tls, probe};
 use mud::{Home, Options, Server, StartError};
 use mud_core::World;
 use tokio::signal::unix::{SignalKind, signal};
@@ -278,10 +278,33 @@ async fn play(options: Options) -> Result<ExitCode> {
     if let Some(dir) = &options.data_dir {
         await_predecessor(dir).await?;
     }
-    mud::run(options, UnixStream::from(link))
-        .await
-        .map_err(start_error)?;
+    let accounts = options.accounts.clone();
+    let played = mud::run(options, UnixStream::from(link)).await;
+    if let (Err(StartError::Accounts(_)), Some(Location::Cluster(nodes))) = (&played, accounts) {
+        check_plaintext(&nodes)
+            .await
+            .context("cannot start the game")?;
+    }
+    played.map_err(start_error)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if a node requires TLS and the store's client has no certificates. The client's own error
+/// advises `--tls-dir`, which here is for players.
+async fn check_plaintext(nodes: &[String]) -> Result<(), Hint> {
+    if env::var_os("KONTIKI_TLS_DIR").is_some() {
+        return Ok(());
+    }
+    for node in nodes {
+        if probe(node).await == Some(Protocol::Encrypted) {
+            let hint = "pass --accounts-tls-dir with a directory that holds the cluster's ca.crt";
+            return Err(Hint::new(
+                format!("the account database at {node} requires TLS"),
+                hint,
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Locks the data directory until this process exits. The child of a killed server still saves the
@@ -309,12 +332,6 @@ fn start_error(error: StartError) -> anyhow::Error {
         StartError::World(geo::StartError::Listen(error @ listen::Error::Open { .. })) => {
             let hint = "add --geo-tls-dir for mTLS between regions, or --insecure-listen on a trusted network";
             Hint::new(error.to_string(), hint).into()
-        }
-        // The client library advises --tls-dir, which here is for players.
-        StartError::Accounts(error) if error.to_string().contains("--tls-dir") => {
-            let message = error.to_string().replace(", KONTIKI_TLS_DIR", "");
-            anyhow!(message.replace("--tls-dir", "--accounts-tls-dir"))
-                .context("cannot open the account store")
         }
         StartError::Listen(error) | StartError::World(geo::StartError::Listen(error)) => {
             error.into()

@@ -248,7 +248,10 @@ fn the_accounts_cluster_has_its_own_certificates() {
         "mud serve --telnet=off --web=off {accounts} --data-dir"
     ));
     let refusal = said(&kontiki().args(words).arg(&data).output().unwrap());
-    assert!(refusal.contains("--accounts-tls-dir"), "{refusal}");
+    assert!(
+        refusal.contains("hint: pass --accounts-tls-dir"),
+        "{refusal}"
+    );
 
     let authority = certificates.authority();
     let flags = format!("{accounts} --accounts-tls-dir={}", authority.display());
