@@ -25,8 +25,8 @@ use cli_base::http::{HttpArgs, check_addresses};
 use cli_base::process::{Signals, runtime};
 use cli_base::secret::{new_password, random};
 use kv::store::Location;
-use listen::{Demand, Reach, Tls};
-use market::{Config, Console, Server, Web};
+use listen::{Demand, Protocol, Reach, Tls, probe};
+use market::{Config, Console, ServeError, Server, Web};
 use market_core::Currency;
 use market_proto::v1::{
     AppointRequest, AuditRequest, BackupRequest, LedgerRequest, SetPasswordRequest,
@@ -270,11 +270,14 @@ async fn serve(
         web,
         reach,
         tls,
-        store,
+        store: store.clone(),
         console: Console::printing().context("cannot start a thread")?,
         seed: u64::from_ne_bytes(random()?),
     };
     let server = Server::open_with(config, currency, integrations).await;
+    if let (Err(ServeError::Store(_)), Location::Cluster(nodes)) = (&server, store) {
+        check_plaintext(&nodes).await.context("cannot start")?;
+    }
     let server = server.context("cannot start")?;
     println!("the market is at {}", server.local_addr());
     if let Some(web) = server.web_addr() {
@@ -287,13 +290,31 @@ async fn serve(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Fails if a node requires TLS and the store's client has no certificates. The client's own error
+/// advises `--tls-dir`, which here is for the listeners.
+async fn check_plaintext(nodes: &[String]) -> Result<(), Hint> {
+    if std::env::var_os("KONTIKI_TLS_DIR").is_some() {
+        return Ok(());
+    }
+    for node in nodes {
+        if probe(node).await == Some(Protocol::Encrypted) {
+            let hint = "set KONTIKI_TLS_DIR to a directory that holds the cluster's ca.crt";
+            return Err(Hint::new(
+                format!("the database at {node} requires TLS"),
+                hint,
+            ));
+        }
+    }
+    Ok(())
+}
+
 async fn admin(args: AdminArgs) -> Result<ExitCode> {
     let mut office = args.office.office()?;
     let name = args.name;
     let asked = AppointRequest { name: name.clone() };
     let appointed = office.appoint(asked).await;
     if let Err(status) = &appointed
-        && status.code() != Code::Unavailable
+        && status.code() == Code::FailedPrecondition
     {
         let hint = "the name must be that of a web shop account";
         let message = format!("cannot make {name} an administrator: {}", status.message());

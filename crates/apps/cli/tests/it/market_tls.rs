@@ -6,8 +6,9 @@ use std::net::TcpStream;
 use listen::{Demand, Tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::cluster::Cluster;
 use crate::market::{Lines, Process, free_address, kontiki};
-use crate::tls::{Certificates, flag};
+use crate::tls::{Certificates, flag, said};
 
 const JOIN: &str = "POST /sign-up HTTP/1.1\r\nhost: shop\r\nconnection: close\r\ncontent-length: 30\r\n\r\n\
                     name=Anna&password=long+enough";
@@ -73,4 +74,25 @@ async fn calls_pages_and_callbacks_are_encrypted() {
     let mut page = String::new();
     plain.read_to_string(&mut page).unwrap();
     assert!(page.contains("use https"), "{page}");
+}
+
+#[test]
+fn a_missing_ca_is_explained_with_the_setting_that_applies() {
+    let dir = tempfile::tempdir().unwrap();
+    let certificates = Certificates::new(dir.path(), "ours");
+    let own = flag(&certificates.node("node"));
+    let cluster = Cluster::start_with(dir.path(), 1, &[&own]);
+    let (market, store) = (free_address(), format!("--store={}", cluster.grpc(0)));
+    let words = ["serve", "--listen", &market, "--web=off", &store, &own];
+    let refusal = said(&kontiki(dir.path(), &words).output().unwrap());
+    assert!(refusal.contains("hint: set KONTIKI_TLS_DIR"), "{refusal}");
+    assert!(!refusal.contains("--tls-dir"), "{refusal}");
+
+    let mut command = kontiki(dir.path(), &words);
+    command.env("KONTIKI_TLS_DIR", certificates.authority());
+    let mut server = Process(command.spawn().unwrap());
+    Lines::of(&mut server).until("ready");
+    let words = ["admin", "--market", &market, "ann"];
+    let refusal = said(&kontiki(dir.path(), &words).output().unwrap());
+    assert!(refusal.contains("--tls-dir"), "{refusal}");
 }
