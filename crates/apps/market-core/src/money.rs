@@ -163,6 +163,11 @@ impl Money {
     pub fn parse(text: &str, currency: Currency) -> Result<Self, Refusal> {
         let refuse = |why: &str| Refusal::invalid(format!("{text:?} is not a price: {why}"));
         let like = "write it like 12.50";
+        // Normalization would turn superscript cents or a footnote mark into more whole digits.
+        let is_ordinary = |c: char| matches!(c, '0'..='9' | '\u{ff10}'..='\u{ff19}');
+        if text.contains(|c: char| c.is_numeric() && !is_ordinary(c)) {
+            return Err(refuse(like));
+        }
         // Normalize full-width digits and all kinds of spaces, and drop directional marks.
         let is_mark = |c: &char| matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}');
         let plain: String = text.nfkc().filter(|c| !is_mark(c)).collect();
@@ -353,6 +358,13 @@ mod tests {
         ] {
             let error = Money::parse(text, currency).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn superscripts_are_not_digits() {
+        for text in ["12\u{2079}\u{2079}", "$12\u{b2}", "\u{2460}5"] {
+            Money::parse(text, Currency::USD).unwrap_err();
         }
     }
 
