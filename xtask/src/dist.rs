@@ -82,7 +82,7 @@ impl Program {
 }
 
 fn install_licences(stage: &Stage, prefix: &str) -> Result<()> {
-    for name in ["LICENSE-APACHE", "LICENSE-MIT"] {
+    for name in ["LICENSE-APACHE", "LICENSE-MIT", "LICENSE-UNICODE"] {
         stage.copy(name, &format!("{prefix}/share/doc/kontiki/{name}"))?;
     }
     Ok(())
@@ -165,6 +165,7 @@ mod tests {
             ("-rwxr-xr-x", "bin/kontiki"),
             ("-rw-r--r--", "share/man/man1/kontiki-serve.1"),
             ("-rw-r--r--", "share/bash-completion/completions/kontiki"),
+            ("-rw-r--r--", "share/doc/kontiki/LICENSE-UNICODE"),
             ("-rw-r--r--", "share/doc/kontiki/systemd/kontiki.service"),
         ] {
             let (start, end) = (format!("{mode} 0/0"), format!(" {prefix}/{file}"));

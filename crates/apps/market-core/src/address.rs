@@ -11,7 +11,7 @@ use crate::key::Key;
 use crate::limits::ADDRESS_FIELD_CHARS_MAX;
 use crate::{Party, Refusal, text};
 
-/// One `CODE Name` per line, sorted by name.
+/// One `CODE Name` per line, sorted by name, after comments that start with `#`.
 const COUNTRIES: &str = include_str!("countries.txt");
 
 /// Other common English names. They are accepted, but never shown.
@@ -62,7 +62,8 @@ pub struct Country(Box<str>);
 impl Country {
     /// Iterates over all codes and English names, sorted by name.
     pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
-        COUNTRIES.lines().filter_map(|line| line.split_once(' '))
+        let lines = COUNTRIES.lines().filter(|line| !line.starts_with('#'));
+        lines.filter_map(|line| line.split_once(' '))
     }
 
     /// Parses a code or a common English name, ignoring case, accents and punctuation.
