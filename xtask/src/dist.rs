@@ -69,10 +69,15 @@ impl Program {
         for (name, page) in manual::pages(&self.path, &self.version)? {
             stage.write(&format!("{prefix}/share/man/man1/{name}.1"), page)?;
         }
+        // Below /usr/local, where the tarball goes, zsh searches only `site-functions`.
+        let zsh = match prefix {
+            "usr" => "zsh/vendor-completions/_kontiki",
+            _ => "zsh/site-functions/_kontiki",
+        };
         for (shell, file) in [
             ("bash", "bash-completion/completions/kontiki"),
             ("fish", "fish/vendor_completions.d/kontiki.fish"),
-            ("zsh", "zsh/vendor-completions/_kontiki"),
+            ("zsh", zsh),
         ] {
             let script = output(&self.path, &["completions", shell])?;
             stage.write(&format!("{prefix}/share/{file}"), script)?;
@@ -165,6 +170,7 @@ mod tests {
             ("-rwxr-xr-x", "bin/kontiki"),
             ("-rw-r--r--", "share/man/man1/kontiki-serve.1"),
             ("-rw-r--r--", "share/bash-completion/completions/kontiki"),
+            ("-rw-r--r--", "share/zsh/site-functions/_kontiki"),
             ("-rw-r--r--", "share/doc/kontiki/LICENSE-UNICODE"),
             ("-rw-r--r--", "share/doc/kontiki/systemd/kontiki.service"),
         ] {
