@@ -55,8 +55,8 @@ export function moment(seconds) {
 }
 
 export async function query(name, parameters = {}) {
-  // Relative to the origin, because fetch refuses an address that carries a password.
-  const address = `${location.origin}/console/${name}?${new URLSearchParams(parameters)}`;
+  // Not `location.href`, because fetch refuses an address that carries a password.
+  const address = new URL(`console/${name}?${new URLSearchParams(parameters)}`, location.origin + location.pathname);
   // Other queries may wait for the user to type a password.
   const signal = name == "state" ? AbortSignal.timeout(TIMEOUT_MS) : null;
   const response = await fetch(address, { signal }).catch((cause) => {

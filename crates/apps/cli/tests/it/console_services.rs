@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::chromium::Chromium;
 use crate::cluster::{Process, free_ports, kontiki, run};
 use crate::console::{HOSTILE, check_layout};
+use crate::market_proxy::under_prefix;
 
 /// Starts `kontiki WORDS MORE` in a directory.
 fn start(dir: &Path, words: &str, more: &[&str]) -> Process {
@@ -84,4 +85,9 @@ fn watch_a_region(browser: &mut Chromium, dir: &Path) {
     let lag = "document.querySelector('#peers td:nth-child(4)').textContent.includes('change')";
     browser.expect(&tab, lag);
     check_layout(browser, &tab);
+
+    if let Some((_proxy, url)) = under_prefix(dir, &format!("http://{http}")) {
+        browser.go(&tab, &url);
+        browser.see(&tab, "region eu");
+    }
 }
