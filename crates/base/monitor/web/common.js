@@ -112,12 +112,14 @@ export function chart(id, names, format, point) {
   for (const y of [2, height / 2, height - 2]) context.fillRect(0, y, width, 1);
   const step = width / Math.max(now - (points[0]?.at ?? now), 30 * PERIOD_MS);
   latest.forEach((label, nth) => {
-    Object.assign(context, { strokeStyle: getComputedStyle(label).color, lineWidth: 2, lineJoin: "round" });
+    Object.assign(context, { strokeStyle: getComputedStyle(label).color, lineWidth: 2, lineJoin: "round", lineCap: "round" });
     context.beginPath();
     points.forEach((point, at) => {
       const [x, y] = [width - (now - point.at) * step, height - 2 - ((height - 4) * point[nth]) / (highest || 1)];
-      if (point[nth] == null || points[at - 1]?.[nth] == null) context.moveTo(x, y);
-      else context.lineTo(x, y);
+      if (point[nth] == null) return;
+      // A line starts with a short dash, so that a sample between two gaps is visible.
+      if (points[at - 1]?.[nth] == null) context.moveTo(x - 2, y);
+      context.lineTo(x, y);
     });
     context.stroke();
   });

@@ -79,6 +79,15 @@ fn watch_a_region(browser: &mut Chromium, dir: &Path) {
     for text in [HOSTILE, "Healthy", "region eu"] {
         browser.see(&tab, text);
     }
+    let draw = "import('./console/common.js').then(({ chart }) => { \
+                document.body.append(Object.assign(document.createElement('div'), { id: 'one' })); \
+                chart('one', ['a'], String, [1]); \
+                const canvas = one.querySelector('canvas'); \
+                const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, 5); \
+                window.isDrawn = data.some((alpha, at) => at % 4 == 3 && alpha > 128); \
+                one.remove() })";
+    browser.ask(&tab, draw);
+    browser.expect(&tab, "window.isDrawn");
     drop(other);
     let actor = format!("--endpoint=127.0.0.1:{}", port + 1);
     assert!(run(&["geo", "put", "k", "v", &actor]).status.success());
