@@ -115,7 +115,7 @@ const clients = (found) => [
   table(
     ["ID", "Protocol", "Address", "Name", "User", "Database", "Last command", "Idle", "Age"],
     found.clients.map((it) => [
-      `${it.id}`, it.protocol, it.address ?? "–", it.name || "–", it.user ?? "–", count(it.database),
+      `${it.id}`, it.protocol, it.address ?? "–", styled("text", it.name || "–"), it.user ?? "–", count(it.database),
       it.command?.replace("|", " ") ?? "–", duration(it.idle_seconds), duration(it.age_seconds),
     ]),
     "No client is connected."),

@@ -45,7 +45,9 @@ fn watch_a_job(browser: &mut Chromium, dir: &Path) {
     // The map ends when the test opens the gate, or removes its directory.
     let at = dir.display();
     let map = format!("sh -c 'while [ -d {at} -a ! -e {at}/gate ]; do sleep 0.05; done; cat'");
-    let words = format!("mr submit --endpoint={grpc} --input=input --output=output");
+    // Wider than a phone.
+    let output = "output".repeat(20);
+    let words = format!("mr submit --endpoint={grpc} --input=input --output={output}");
     let mut job = start(dir, &words, &["--name", HOSTILE, "--map", &map]);
 
     let tab = browser.person(&format!("http://{http}/"));
