@@ -155,14 +155,19 @@ async function showValue(title, parameters) {
   if (!parameters.cursor) byId("key").scrollIntoView({ block: "nearest" });
 }
 
+// Escapes the white space that one line cannot show, in the syntax of a prefix.
+const escaped = (text) => [...new TextEncoder().encode(text)].map((it) => `\\x${it.toString(16).padStart(2, "0")}`).join("");
+const keyLabel = (text) => text.replace(/[^\S ]|\u200b|^ | $/g, escaped) || '""';
+
 function keyItem(key, database) {
+  const label = keyLabel(key.text);
   const onclick = async ({ target, detail: clicks }) => {
     byId("key-list").querySelector("[aria-current]")?.removeAttribute("aria-current");
     target.ariaCurrent = "true";
-    await showValue(key.text, { database, name: key.id });
+    await showValue(label, { database, name: key.id });
     if (!clicks && document.activeElement == target) byId("value").focus();
   };
-  return element("li", {}, element("button", { onclick, title: key.text }, key.text || '""'));
+  return element("li", {}, element("button", { onclick, title: label }, label));
 }
 
 async function listKeys(parameters) {
@@ -174,7 +179,7 @@ async function listKeys(parameters) {
   if (listing != parameters) return;
   list.append(...page.keys.map((key) => keyItem(key, parameters.database)));
   const note = `Keys listed: ${count(list.children.length)}${page.cursor == null ? "" : " so far"}`;
-  const isPattern = !list.children.length && /[*?[]/.test(parameters.prefix);
+  const isPattern = !page.error && !list.children.length && /[*?[]/.test(parameters.prefix);
   show("key-note", page.error ? styled("bad", page.error.message) : note, isPattern ? ". Enter a prefix, not a pattern." : "");
   more.hidden = page.cursor == null;
   more.onclick = () => listKeys({ ...parameters, cursor: page.cursor });

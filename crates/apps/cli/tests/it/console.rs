@@ -137,6 +137,10 @@ fn it_browses_keys_as_text_and_outlives_the_majority() {
     browser.see(&tab, "Keys listed: 100");
     browser.press(&tab, "More", 1);
     browser.see(&tab, "Keys listed: 150");
+    send(&mut redis, "SET|a\nb |1");
+    browser.fill(&tab, &[("prefix", r"a\x0a")]);
+    browser.press(&tab, "List", 1);
+    browser.see(&tab, r"a\x0ab\x20");
     browser.fill(&tab, &[("prefix", "<")]);
     browser.press(&tab, "List", 1);
     browser.see(&tab, HOSTILE);
