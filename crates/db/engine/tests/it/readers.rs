@@ -76,7 +76,11 @@ fn nothing_that_was_read_is_unread_while_records_move_between_memory_and_disk() 
             }
         });
         let mut prng = Prng::from_seed(3);
-        for _ in 0..ENTRIES {
+        for number in 1..=ENTRIES {
+            // On a busy machine, the other thread may finish no checkpoint that leaves a record clean.
+            if number % (ENTRIES / 4) == 1 {
+                engine.checkpoint().unwrap();
+            }
             let payload = increments(&mut prng);
             engine
                 .apply(engine.applied().next(), Term::new(1), &payload, None)
