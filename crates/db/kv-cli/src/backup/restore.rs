@@ -87,6 +87,8 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
         () = signals.asked() => Err(anyhow!("stopped")),
     };
     if let Err(error) = filled {
+        // This waits for a leader, which may be unreachable.
+        eprintln!("aborting the restore; Ctrl-C exits without waiting for the cluster");
         let failure = tokio::select! {
             failure = restoring.abandon(count) => failure,
             () = signals.insisted() => Some(OUTCOME_UNKNOWN),
