@@ -24,8 +24,9 @@ use cli_base::error::Hint;
 use cli_base::http::{HttpArgs, check_addresses};
 use cli_base::process::{Signals, runtime};
 use cli_base::secret::{new_password, random};
+use cli_base::store::node_requiring_tls;
 use kv::store::Location;
-use listen::{Demand, Protocol, Reach, Tls, probe};
+use listen::{Demand, Reach, Tls};
 use market::{Config, Console, ServeError, Server, Web};
 use market_core::Currency;
 use market_proto::v1::{
@@ -275,8 +276,12 @@ async fn serve(
         seed: u64::from_ne_bytes(random()?),
     };
     let server = Server::open_with(config, currency, integrations).await;
-    if let (Err(ServeError::Store(_)), Location::Cluster(nodes)) = (&server, store) {
-        check_plaintext(&nodes).await.context("cannot start")?;
+    if let (Err(ServeError::Store(_)), Location::Cluster(nodes)) = (&server, store)
+        && let Some(node) = node_requiring_tls(&nodes).await
+    {
+        let hint = "set KONTIKI_TLS_DIR to a directory that holds the cluster's ca.crt";
+        let error = Hint::new(format!("the database at {node} requires TLS"), hint);
+        return Err(error).context("cannot start");
     }
     let server = server.context("cannot start")?;
     println!("the market is at {}", server.local_addr());
@@ -288,24 +293,6 @@ async fn serve(
     std::io::stdout().flush()?;
     server.run(signals.asked()).await?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Fails if a node requires TLS and the store's client has no certificates. The client's own error
-/// advises `--tls-dir`, which here is for the listeners.
-async fn check_plaintext(nodes: &[String]) -> Result<(), Hint> {
-    if std::env::var_os("KONTIKI_TLS_DIR").is_some() {
-        return Ok(());
-    }
-    for node in nodes {
-        if probe(node).await == Some(Protocol::Encrypted) {
-            let hint = "set KONTIKI_TLS_DIR to a directory that holds the cluster's ca.crt";
-            return Err(Hint::new(
-                format!("the database at {node} requires TLS"),
-                hint,
-            ));
-        }
-    }
-    Ok(())
 }
 
 async fn admin(args: AdminArgs) -> Result<ExitCode> {

@@ -16,8 +16,9 @@ use clap::builder::ArgPredicate;
 use cli_base::error::Hint;
 use cli_base::http::{HttpArgs, check_addresses, join_port};
 use cli_base::process::{READY, Signals};
+use cli_base::store::node_requiring_tls;
 use kv::store::Location;
-use listen::{Demand, Protocol, Reach, Tls, probe};
+use listen::{Demand, Reach, Tls};
 use mud::{Home, Options, Server, StartError};
 use mud_core::World;
 use tokio::signal::unix::{SignalKind, signal};
@@ -280,31 +281,15 @@ async fn play(options: Options) -> Result<ExitCode> {
     }
     let accounts = options.accounts.clone();
     let played = mud::run(options, UnixStream::from(link)).await;
-    if let (Err(StartError::Accounts(_)), Some(Location::Cluster(nodes))) = (&played, accounts) {
-        check_plaintext(&nodes)
-            .await
-            .context("cannot start the game")?;
+    if let (Err(StartError::Accounts(_)), Some(Location::Cluster(nodes))) = (&played, accounts)
+        && let Some(node) = node_requiring_tls(&nodes).await
+    {
+        let hint = "pass --accounts-tls-dir with a directory that holds the cluster's ca.crt";
+        let error = Hint::new(format!("the account database at {node} requires TLS"), hint);
+        return Err(error).context("cannot start the game");
     }
     played.map_err(start_error)?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Fails if a node requires TLS and the store's client has no certificates. The client's own error
-/// advises `--tls-dir`, which here is for players.
-async fn check_plaintext(nodes: &[String]) -> Result<(), Hint> {
-    if env::var_os("KONTIKI_TLS_DIR").is_some() {
-        return Ok(());
-    }
-    for node in nodes {
-        if probe(node).await == Some(Protocol::Encrypted) {
-            let hint = "pass --accounts-tls-dir with a directory that holds the cluster's ca.crt";
-            return Err(Hint::new(
-                format!("the account database at {node} requires TLS"),
-                hint,
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Locks the data directory until this process exits. The child of a killed server still saves the
