@@ -160,7 +160,7 @@ struct Import {
 impl Import {
     async fn file(&self, signals: &mut Signals) -> Result {
         let prepare = async {
-            let dump = Dump::open(&self.args.source, &self.spool_dir, &self.report).await?;
+            let mut dump = Dump::open(&self.args.source, &self.spool_dir, &self.report).await?;
             dump.verify().await?;
             Ok((dump, self.connect().await?))
         };
@@ -189,7 +189,7 @@ impl Import {
         let prepare = async {
             let target = self.connect().await?;
             report.say(&format!("copying all databases of {}", source.addresses[0]));
-            let (stream, dump) = Stream::open(&source, &self.spool_dir, report).await?;
+            let (stream, mut dump) = Stream::open(&source, &self.spool_dir, report).await?;
             dump.verify().await?;
             Ok((target, stream, dump))
         };

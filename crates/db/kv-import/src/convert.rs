@@ -3,6 +3,7 @@
 //! A string becomes a `SET`. A collection becomes one `RESTORE REPLACE` and, if it is large, any
 //! number of `RESTORE APPEND`. The last of them sets the key's deadline.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use bytes::Bytes;
@@ -38,6 +39,41 @@ pub(crate) struct Converter {
     /// The database that is selected at the start of the replication stream after the dump.
     pub(crate) stream_database: u64,
     state: State,
+    /// The number of keys so far.
+    keys: u64,
+    /// See [`Screen::doomed`].
+    pub(crate) doomed: BTreeSet<u64>,
+}
+
+/// Finds the keys of a dump that would be abandoned after their first chunk, which has replaced the
+/// target's own value by then.
+#[derive(Debug, Default)]
+pub(crate) struct Screen {
+    keys: u64,
+    /// The size of the current key so far.
+    bytes: usize,
+    /// Their positions among the dump's keys, from 1.
+    pub(crate) doomed: BTreeSet<u64>,
+}
+
+impl Screen {
+    pub(crate) fn see(&mut self, event: Event<'_>) {
+        let fails = match event {
+            Event::Key { .. } => {
+                (self.keys, self.bytes) = (self.keys + 1, 0);
+                false
+            }
+            Event::Element(element) => {
+                self.bytes += element.bytes() + ELEMENT_OVERHEAD_BYTES;
+                check_size(&element).is_err()
+            }
+            Event::End(outcome) => outcome.is_err(),
+            _ => false,
+        };
+        if fails && self.bytes > CHUNK_BYTES_AIM {
+            self.doomed.insert(self.keys);
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -57,6 +93,8 @@ struct Key {
     /// The size of the chunk in `writer`.
     bytes: usize,
     has_chunks: bool,
+    /// It is read only to find the reason for leaving it out.
+    is_doomed: bool,
 }
 
 impl Converter {
@@ -65,6 +103,8 @@ impl Converter {
             expiry,
             stream_database: 0,
             state: State::Between,
+            keys: 0,
+            doomed: BTreeSet::new(),
         }
     }
 
@@ -94,6 +134,7 @@ impl Converter {
                 name,
                 expires_ms,
             } => {
+                self.keys += 1;
                 self.state = self.begin(database, name, expires_ms, plan);
             }
             Event::Element(element) => self.add(element, plan),
@@ -166,6 +207,7 @@ impl Converter {
                     writer: Writer::default(),
                     bytes: 0,
                     has_chunks: false,
+                    is_doomed: self.doomed.contains(&self.keys),
                 }));
             }
         };
@@ -180,14 +222,11 @@ impl Converter {
         let State::Converting(key) = &mut self.state else {
             return;
         };
-        let (bytes, (noun, limit)) = match element {
-            Element::String(_) => (element.bytes(), ("a string", VALUE_BYTES_MAX)),
-            _ => (element.bytes(), ("an element", ELEMENT_BYTES_MAX)),
+        let bytes = match check_size(&element) {
+            Ok(_) if key.is_doomed => return,
+            Ok(bytes) => bytes,
+            Err(reason) => return self.abandon(reason, plan),
         };
-        if bytes > limit {
-            let reason = format!("{noun} of {bytes} bytes exceeds the limit of {limit}");
-            return self.abandon(reason, plan);
-        }
         match (&mut element, &mut self.expiry) {
             (Element::String(value), _) => {
                 let mut request = Request::of("SET").key(&key.name).arg(value.to_vec());
@@ -229,6 +268,20 @@ impl Display for Key {
             quoted(&self.name),
             self.database
         )
+    }
+}
+
+/// The size of an element, or the reason why the target cannot store it.
+fn check_size(element: &Element<'_>) -> Result<usize, String> {
+    let (noun, limit) = match element {
+        Element::String(_) => ("a string", VALUE_BYTES_MAX),
+        _ => ("an element", ELEMENT_BYTES_MAX),
+    };
+    match element.bytes() {
+        bytes if bytes > limit => Err(format!(
+            "{noun} of {bytes} bytes exceeds the limit of {limit}"
+        )),
+        bytes => Ok(bytes),
     }
 }
 
@@ -282,6 +335,34 @@ mod tests {
             [(b"0", b"REPLACE"), (b"0", b"APPEND"), (b"99", b"APPEND")];
         assert_eq!(chunks.collect::<Vec<_>>(), expected);
         assert_eq!((plan.keys, list(Some(10), &[vec![]]).expired), (1, 1));
+    }
+
+    #[test]
+    fn a_screened_key_that_cannot_be_imported_is_not_written_at_all() {
+        let items = [60_000, 60_000, ELEMENT_BYTES_MAX + 1].map(|it| vec![0; it]);
+        let read = |visit: &mut dyn FnMut(Event<'_>)| {
+            for (name, count) in [(b"a", 2), (b"b", 3), (b"c", 1)] {
+                let (database, expires_ms) = (0, None);
+                visit(Event::Key {
+                    database,
+                    name,
+                    expires_ms,
+                });
+                for item in &items[..count] {
+                    visit(Event::Element(Element::Item(item)));
+                }
+                visit(Event::End(Ok(())));
+            }
+        };
+        let (mut screen, mut plan) = (Screen::default(), Plan::default());
+        read(&mut |event| screen.see(event));
+        let mut converter = Converter::new(Expiry::At(10));
+        converter.doomed = screen.doomed;
+        read(&mut |event| converter.convert(event, &mut plan));
+        let names: Vec<_> = plan.writes.iter().map(|(_, it)| it.0[1][0]).collect();
+        assert_eq!(names, b"aac");
+        assert!(plan.losses[0].starts_with("key \"b\" in database 0: an element of"));
+        assert_eq!((plan.keys, plan.losses.len()), (2, 1));
     }
 
     #[test]

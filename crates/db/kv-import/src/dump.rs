@@ -1,5 +1,6 @@
 //! A dump on disk, which is read twice: to verify it, and to load it.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::os::unix::fs::FileExt as _;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::convert::{Converter, Expiry, NODE_BYTES_MAX};
+use crate::convert::{Converter, Expiry, NODE_BYTES_MAX, Screen};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::report::{Report, Stage};
@@ -26,6 +27,8 @@ pub(crate) struct Dump {
     file: Arc<File>,
     name: String,
     report: Report,
+    /// See [`Screen::doomed`].
+    doomed: BTreeSet<u64>,
 }
 
 /// Reads a dump from its start, and reports the position.
@@ -37,6 +40,7 @@ impl Dump {
             file: Arc::new(file),
             name,
             report: report.clone(),
+            doomed: BTreeSet::new(),
         }
     }
 
@@ -68,14 +72,22 @@ impl Dump {
         Ok(Self::new(copy, name, report))
     }
 
-    pub(crate) async fn verify(&self) -> Result {
+    pub(crate) async fn verify(&mut self) -> Result {
         self.report.progress().dump_bytes = self.file.metadata().map_err(disk_error)?.len();
         self.report.begin(Stage::Verifying);
         // The thread stops when this future is dropped.
         let (dump, (wanted, _guard)) = (self.clone(), oneshot::channel::<()>());
-        let verified = spawn_blocking(move || dump.read(&mut |_| !wanted.is_closed()));
+        let verified = spawn_blocking(move || {
+            let mut screen = Screen::default();
+            let read = dump.read(&mut |event| {
+                screen.see(event);
+                !wanted.is_closed()
+            });
+            read.map(|()| screen.doomed)
+        });
         let verified = joined(verified).await;
-        verified.map_err(|it| it.with_hint("nothing was changed"))
+        self.doomed = verified.map_err(|it| it.with_hint("nothing was changed"))?;
+        Ok(())
     }
 
     /// Converts the dump, and applies it to the target if there is one.
@@ -88,6 +100,7 @@ impl Dump {
         let (dump, (sender, mut plans)) = (self.clone(), mpsc::channel(PLANS_AHEAD_MAX));
         let converted = spawn_blocking(move || {
             let (mut converter, mut plan) = (Converter::new(expiry), Plan::default());
+            converter.doomed.clone_from(&dump.doomed);
             dump.read(&mut |event| {
                 converter.convert(event, &mut plan);
                 !plan.is_full(1) || sender.blocking_send(std::mem::take(&mut plan)).is_ok()
