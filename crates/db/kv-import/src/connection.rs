@@ -198,7 +198,8 @@ impl Peer {
         match self.side {
             Side::Source => {
                 "the URL needs the server's user and password, and rediss:// if it uses TLS; \
-                 --source-tls-dir names a private CA"
+                 --source-tls-dir names a directory with a private CA (ca.crt) and a client \
+                 certificate (tls.crt, tls.key)"
             }
             Side::Target => {
                 "--target names the RESP ports of a running cluster; \
