@@ -21,16 +21,29 @@ const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs the feed whenever events are enabled or a client tracks keys. Never returns.
 pub(crate) async fn run(home: ReplicaHandle) {
-    let (hub, mut has_gap) = (&home.node().push, false);
+    let hub = &home.node().push;
     loop {
         until_needed(hub, true).await;
         tokio::select! {
-            () = until_needed(hub, false) => {}
-            () = follow_forever(&home, has_gap) => {}
+            () = until_unused(hub) => {}
+            () = follow_forever(&home) => {}
         }
-        hub.is_following.send_replace(false);
-        // A client may have begun tracking just now, and found the feed running.
-        has_gap = *hub.broker.is_tracking.borrow();
+    }
+}
+
+/// Returns when the feed may stop, and marks it as stopped.
+///
+/// A client first registers and then waits for the mark. Here the order is the reverse, so either
+/// the feed sees the client, or the client waits for the next feed.
+async fn until_unused(hub: &Hub) {
+    loop {
+        until_needed(hub, false).await;
+        let was_following = hub.is_following.send_replace(false);
+        let has_events = hub.events.borrow().is_on();
+        if !has_events && !*hub.broker.is_tracking.borrow() {
+            return;
+        }
+        hub.is_following.send_replace(was_following);
     }
 }
 
@@ -68,9 +81,10 @@ async fn until_needed(hub: &Hub, wanted: bool) {
     }
 }
 
-/// `has_gap` means that clients may have cached keys while no feed ran.
-async fn follow_forever(home: &ReplicaHandle, mut has_gap: bool) {
+async fn follow_forever(home: &ReplicaHandle) {
     let hub = &home.node().push;
+    // Whether clients may have cached keys while no feed ran.
+    let mut has_gap = false;
     loop {
         if let Ok(mut following) = begin(home).await {
             if has_gap {

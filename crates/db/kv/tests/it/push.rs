@@ -211,9 +211,7 @@ async fn compare_with_redis(script: &str) {
             let mut text = String::new();
             let read = within("the replies", client.stream.read_to_string(&mut text));
             read.await.unwrap();
-            // A node may flush the cache of a client that turns tracking off and on again.
-            let text = text.replace("\r\n", " ");
-            transcripts.push(text.replace(">2 $10 invalidate _ ", ""));
+            transcripts.push(text.replace("\r\n", " "));
         }
         assert_eq!(transcripts[1], transcripts[0], "RESP{protocol}");
     }
