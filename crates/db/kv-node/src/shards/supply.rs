@@ -172,6 +172,12 @@ impl Supply {
         }
         self.next(READY_MAX).await.map(drop)
     }
+
+    /// Waits for the first chunk, which shows that the replica has applied the barrier.
+    async fn begun(&mut self) -> Result<(), SupplyError> {
+        self.chunk = self.next(BARRIER_WAIT_MAX + READY_MAX).await?;
+        Ok(())
+    }
 }
 
 impl Read for Supply {
@@ -214,7 +220,8 @@ impl ReplicaHandle {
     /// Snapshots of all groups at one instant, the home group's first. They contain every write
     /// acknowledged before, and each cross-shard transaction entirely or not at all.
     pub(crate) async fn supplies(&self) -> Result<Vec<Supply>, SupplyError> {
-        for _ in 0..ATTEMPTS {
+        let mut failure = SupplyError::Restless;
+        'attempts: for _ in 0..ATTEMPTS {
             let id = [random().to_le_bytes(), random().to_le_bytes()].concat();
             let barrier = Bytes::from(id);
             let groups = with_data(&self.certain_shards().await?.configuration);
@@ -227,8 +234,12 @@ impl ReplicaHandle {
             prepared.sort_by_key(|(nth, _)| *nth);
             let supplies = prepared.into_iter().map(|(_, supply)| supply);
             let mut supplies = supplies.collect::<Result<Vec<_>, _>>()?;
+            // From here on, a replica that leaves its group fails only this attempt.
             for supply in &mut supplies {
-                supply.ready().await?;
+                if let Err(error) = supply.ready().await {
+                    failure = error;
+                    continue 'attempts;
+                }
             }
             // If it were cancelled with the request, writes would wait for the barrier's timeout.
             let (handle, halted) = (self.clone(), groups.clone());
@@ -236,13 +247,19 @@ impl ReplicaHandle {
             if !held.await.unwrap_or(Err(ExecuteError::Unknown))? {
                 continue;
             }
+            for supply in &mut supplies {
+                if let Err(error) = supply.begun().await {
+                    failure = error;
+                    continue 'attempts;
+                }
+            }
             // Slots may have moved to a group that joined during the checkpoints.
             let needed = with_data(&self.certain_shards().await?.configuration);
             if needed.iter().all(|group| groups.contains(group)) {
                 return Ok(supplies);
             }
         }
-        Err(SupplyError::Restless)
+        Err(failure)
     }
 
     /// Finds a replica of a group that has written its checkpoint.
