@@ -88,10 +88,9 @@ impl Objects {
 
     fn key(&self, name: &str) -> Key {
         let parts = name.split('/').filter(|part| !part.is_empty());
-        self.prefix
-            .parts()
-            .chain(parts.map(PathPart::from))
-            .collect()
+        // `from` percent-encodes, so it is only for what no key may contain.
+        let parts = parts.map(|part| PathPart::parse(part).unwrap_or_else(|_| part.into()));
+        self.prefix.parts().chain(parts).collect()
     }
 
     /// Runs a request and blocks until it completes.
@@ -112,6 +111,22 @@ impl Objects {
                 other => other.map(|found| Some(found.size)),
             }
         })
+    }
+
+    /// Opens an object of an earlier release, which percent-encoded its name.
+    fn open_encoded(&self, name: &str) -> Result<Option<Box<dyn Read>>, StorageError> {
+        let encoded = Key::from(name);
+        let (name, is_same) = (
+            encoded.as_ref(),
+            self.key(name) == self.key(encoded.as_ref()),
+        );
+        let len = if is_same { None } else { self.len(name)? };
+        Ok(len.map(|len| self.reader(name, len)))
+    }
+
+    fn reader(&self, name: &str, len: u64) -> Box<dyn Read> {
+        let (store, key) = (Arc::clone(&self.store), self.key(name));
+        Box::new(ObjectReader::new(self.runtime, store, key, 0..len))
     }
 
     fn put(&self, name: &str, content: Vec<u8>) -> Result<(), StorageError> {
@@ -192,12 +207,10 @@ impl Storage for Objects {
     }
 
     fn open(&self, name: &str) -> Result<Option<Box<dyn Read>>, StorageError> {
-        let Some(len) = self.len(name)? else {
-            return Ok(None);
-        };
-        let store = Arc::clone(&self.store);
-        let reader = ObjectReader::new(self.runtime, store, self.key(name), 0..len);
-        Ok(Some(Box::new(reader)))
+        match self.len(name)? {
+            Some(len) => Ok(Some(self.reader(name, len))),
+            None => self.open_encoded(name),
+        }
     }
 
     fn create(&self, name: &str, content: &[u8]) -> Result<Created, StorageError> {
@@ -341,6 +354,19 @@ impl<'a> Draft<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_are_stored_as_written_and_encoded_ones_still_open() {
+        let store = Arc::new(object_store::memory::InMemory::new());
+        let storage = Objects::new("s3://test/out", store, "out").unwrap();
+        let read = |name| std::io::read_to_string(storage.open(name).unwrap().unwrap()).unwrap();
+        storage.replace("%C3%BC%7E50%25", b"old").unwrap();
+        assert_eq!(read("\u{fc}~50%"), "old");
+        storage.replace("\u{fc}~50%", b"new").unwrap();
+        assert_eq!(read("\u{fc}~50%"), "new");
+        let names = storage.entries("", |_| false).unwrap();
+        assert_eq!(names, ["%C3%BC%7E50%25", "\u{fc}~50%"]);
+    }
 
     #[test]
     fn large_files_go_in_parts_and_pass_through_what_the_store_cannot_copy() {
