@@ -23,9 +23,16 @@ impl Destination {
     ///
     /// # Errors
     ///
-    /// If the URL is of no known store, or there is no temporary directory.
+    /// If the URL is of no known store, the store refuses it, or there is no temporary directory.
     pub fn open(location: &str) -> Result<Self, JobError> {
-        storage::open(location).map_err(JobError::output(location))?;
+        let store = storage::open(location).map_err(JobError::output(location))?;
+        // A missing bucket must not be found only after the job. An outage may be over by then.
+        if storage::is_remote(location)
+            && let Err(error) = store.entries("", |_| true)
+            && !error.is_passing()
+        {
+            return Err(JobError::output(location)(error));
+        }
         let scratch = storage::is_remote(location).then(|| TempDir::with_prefix("kontiki-"));
         Ok(Self {
             location: location.to_owned(),
