@@ -72,6 +72,11 @@ def order(key: Any) -> bytes:
     if isinstance(key, Decimal | Fraction):
         is_finite = isinstance(key, Fraction) or key.is_finite()
         return b"1" + _number(Fraction(key) if is_finite else float(key))
+    if type(key).__name__ == "datetime64" and isinstance(key.item(), int) and "." in str(key):
+        # Below a microsecond, NumPy converts it to an integer.
+        seconds, fraction = str(key).split(".")
+        fraction = fraction.rstrip("0")
+        return f"d{seconds}{f'.{fraction:0<6}' if fraction else ''}".encode() + _END
     if type(key).__module__ == "numpy" and not isinstance(key.item(), type(key)):
         return order(key.item())
     raise TypeError(

@@ -16,6 +16,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import numpy as np
+
 import kontiki
 from kontiki import _task
 from kontiki._task import order
@@ -193,7 +195,12 @@ class Jobs(unittest.TestCase):
             for k in range(-2, 3)
         ]
         decimals = map(Decimal, ["0.1", "0.10", "-0.5", "1", "-Infinity"])
-        groups: list[list[Any]] = [[*numbers, *exact, *decimals, 0.1], texts, pairs]
+        times = [
+            np.datetime64(f"2024-01-01T00:00:{seconds}", unit)
+            for seconds in ["00", "00.000000001", "00.000001", "00.5", "01"]
+            for unit in ("s", "us", "ns")
+        ]
+        groups: list[list[Any]] = [[*numbers, *exact, *decimals, 0.1], texts, pairs, times]
         for keys in groups:
             for a, b in itertools.product(keys, repeat=2):
                 self.assertEqual((order(a) < order(b), order(a) == order(b)), (a < b, a == b))
