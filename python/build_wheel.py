@@ -38,7 +38,7 @@ def platform_tag(program: Path) -> str:
     return f"manylinux_2_{max([GLIBC_MINOR_MIN, *minors])}_{machine}"
 
 
-def metadata(version: str) -> str:
+def metadata(version: str, licences: list[Path]) -> str:
     project = tomllib.loads((SOURCE / "pyproject.toml").read_text())["project"]
     fields = [
         "Metadata-Version: 2.4",
@@ -46,7 +46,7 @@ def metadata(version: str) -> str:
         f"Version: {version}",
         f"Summary: {project['description']}",
         f"License-Expression: {project['license']}",
-        *(f"License-File: {path.name}" for path in sorted(SOURCE.parent.glob("LICENSE-*"))),
+        *(f"License-File: {path.name}" for path in licences),
         f"Requires-Python: {project['requires-python']}",
         *(f"Requires-Dist: {dependency}" for dependency in project["dependencies"]),
         "Description-Content-Type: text/markdown",
@@ -54,7 +54,7 @@ def metadata(version: str) -> str:
     return "\n".join(fields) + "\n\n" + (SOURCE / "README.md").read_text()
 
 
-def build(program: Path, directory: Path, compress: bool) -> Path:
+def build(program: Path, directory: Path, notices: list[Path], compress: bool) -> Path:
     """Writes the wheel. The same inputs give the same bytes."""
     cargo = tomllib.loads((SOURCE.parent / "Cargo.toml").read_text())
     version = cargo["workspace"]["package"]["version"]
@@ -63,9 +63,10 @@ def build(program: Path, directory: Path, compress: bool) -> Path:
     package = [*(SOURCE / "kontiki").glob("*.py"), SOURCE / "kontiki/py.typed"]
     files = {f"kontiki/{path.name}": path.read_bytes() for path in sorted(package)}
     files[script] = program.read_bytes()
-    for path in sorted(SOURCE.parent.glob("LICENSE-*")):
+    licences = [*sorted(SOURCE.parent.glob("LICENSE-*")), *notices]
+    for path in licences:
         files[f"{info}/licenses/{path.name}"] = path.read_bytes()
-    files[f"{info}/METADATA"] = metadata(version).encode()
+    files[f"{info}/METADATA"] = metadata(version, licences).encode()
     description = f"Wheel-Version: 1.0\nGenerator: kontiki\nRoot-Is-Purelib: false\nTag: {tag}\n"
     files[f"{info}/WHEEL"] = description.encode()
     record = ""
@@ -92,8 +93,11 @@ def main() -> None:
     parser.add_argument("program", type=Path)
     parser.add_argument("directory", type=Path)
     parser.add_argument("--no-compress", action="store_true", help="faster for a debug build")
+    parser.add_argument(
+        "--notices", type=Path, action="append", default=[], help="a further licence file"
+    )
     args = parser.parse_args()
-    print(build(args.program, args.directory, not args.no_compress))
+    print(build(args.program, args.directory, args.notices, not args.no_compress))
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 mod deb;
 mod image;
 mod manual;
+mod notices;
 mod stage;
 
 use std::path::{Path, PathBuf};
@@ -90,7 +91,8 @@ fn install_licences(stage: &Stage, prefix: &str) -> Result<()> {
     for name in ["LICENSE-APACHE", "LICENSE-MIT", "LICENSE-UNICODE"] {
         stage.copy(name, &format!("{prefix}/share/doc/kontiki/{name}"))?;
     }
-    Ok(())
+    let path = format!("{prefix}/share/doc/kontiki/{}", notices::FILE_NAME);
+    stage.write(&path, notices::text()?).map(drop)
 }
 
 pub(crate) fn run(args: &DistArgs) -> Result<()> {
@@ -122,7 +124,11 @@ pub(crate) fn run(args: &DistArgs) -> Result<()> {
             Format::Image => image::build(&program, &directory)?,
             Format::Wheel => {
                 let script = Path::new("python/build_wheel.py");
-                sh::run("python3", &[script, &program.path, &directory], &[])?;
+                let stage = Stage::new(&directory, "wheel")?;
+                let notices = stage.write(notices::FILE_NAME, notices::text()?)?;
+                let option = Path::new("--notices");
+                let args = [script, &program.path, &directory, option, &notices];
+                sh::run("python3", &args, &[])?;
                 continue;
             }
         };
@@ -172,6 +178,7 @@ mod tests {
             ("-rw-r--r--", "share/bash-completion/completions/kontiki"),
             ("-rw-r--r--", "share/zsh/site-functions/_kontiki"),
             ("-rw-r--r--", "share/doc/kontiki/LICENSE-UNICODE"),
+            ("-rw-r--r--", "share/doc/kontiki/LICENSE-THIRD-PARTY"),
             ("-rw-r--r--", "share/doc/kontiki/systemd/kontiki.service"),
         ] {
             let (start, end) = (format!("{mode} 0/0"), format!(" {prefix}/{file}"));
