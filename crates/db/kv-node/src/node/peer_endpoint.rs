@@ -220,10 +220,18 @@ impl Owner for PeerEndpoint {
             };
             let members = self.replica.published.snapshot().membership;
             match asked {
+                Asked::Join { node, .. } if node == handle.node().identity.node => {
+                    let reason =
+                        format!("{node} is this member: give the new node another --node-id");
+                    Err(AdminError::Refused {
+                        reason: reason.into(),
+                    })
+                }
                 Asked::Join { node, address } => {
                     let result = if members.contains(node) && handle.transport.knows_store(node) {
                         let reason = format!(
-                            "{node} is a member already, with another data directory; if that is lost, \
+                            "{node} is a member already, with another data directory: choose another \
+                             --node-id; or, if that directory is lost, \
                              run `kontiki member replace {0}` (or `kontiki member remove {0}`) and \
                              try again",
                             node.get()

@@ -57,6 +57,19 @@ async fn a_single_node_grows_into_three_by_joining() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_cannot_join_with_the_id_of_the_member_that_it_asks() {
+    let cluster = TestCluster::started(1).await;
+    within("readiness", cluster.handle(n(1)).monitor().wait_ready()).await;
+    let config = Config {
+        node_id: n(1),
+        ..joining(&cluster, n(2), n(1))
+    };
+    let started = within("the refusal", Node::start(config.validate().unwrap())).await;
+    let refused = started.map(drop).unwrap_err().to_string();
+    assert!(refused.contains("another --node-id"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_is_added_promoted_and_removed_by_hand() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
