@@ -55,6 +55,9 @@ struct State {
     nodes: Vec<Node>,
     /// The node to ask first: the leader, if it is known.
     preferred: usize,
+    /// The position of the round-robin search. A redirect does not move it, because the leader may
+    /// advertise an address that this client cannot reach, and be listed under another.
+    turn: usize,
 }
 
 /// Connections to all known nodes. Clones share them.
@@ -84,6 +87,7 @@ impl Channels {
             state: Arc::new(Mutex::new(State {
                 nodes,
                 preferred: 0,
+                turn: 0,
             })),
             next: Arc::default(),
             connections,
@@ -147,7 +151,12 @@ impl Channels {
     pub(super) fn avoid(&self, target: &Target) {
         let mut state = self.state.lock();
         if state.preferred == target.node {
-            state.preferred = (target.node + 1) % state.nodes.len();
+            let next = |node| (node + 1) % state.nodes.len();
+            state.turn = match next(state.turn) {
+                same if same == target.node => next(same),
+                other => other,
+            };
+            state.preferred = state.turn;
         }
     }
 }
@@ -190,4 +199,22 @@ fn connect(address: &str, connections: usize, tls: Option<&Tls>) -> Result<Node,
         address: address.to_owned(),
         channels,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_endpoint_is_tried_although_all_name_an_unreachable_leader() {
+        let addresses = ["a:1", "b:1", "c:1"].map(String::from);
+        let channels = Channels::new(&addresses, 1, None).unwrap();
+        let mut redirect = MetadataMap::new();
+        redirect.insert(LEADER_KEY, "hidden:1".parse().unwrap());
+        for expected in addresses.iter().cycle().take(7) {
+            assert_eq!(channels.preferred().address, *expected);
+            assert!(channels.learn(&redirect));
+            channels.avoid(&channels.preferred());
+        }
+    }
 }
