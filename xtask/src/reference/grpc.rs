@@ -32,7 +32,16 @@ fn render(proto: &str) -> String {
     // The table's head, until its first row is written.
     let mut head = "";
     let mut oneof = None;
-    for line in proto.lines().map(str::trim) {
+    // The lines of enums inside a message, which are rendered after it.
+    let (mut nested, mut is_nested) = (String::new(), false);
+    for indented in proto.lines() {
+        let line = indented.trim();
+        if is_nested || indented.starts_with("  enum ") {
+            let comment = comment.drain(..).map(|text| format!("// {text}\n"));
+            nested.extend(comment.chain([format!("{line}\n")]));
+            is_nested = line != "}";
+            continue;
+        }
         if let Some(text) = line.strip_prefix("//") {
             comment.push(text.strip_prefix(' ').unwrap_or(text));
             continue;
@@ -51,6 +60,9 @@ fn render(proto: &str) -> String {
                 };
             }
             "oneof" => oneof = Some(format!("One of `{name}`. {prose} ")),
+            "}" if indented == "}" && !nested.is_empty() => {
+                page += &render(&core::mem::take(&mut nested));
+            }
             "}" => oneof = None,
             "" | "package" | "import" | "option" | "reserved" => {}
             _ => {
@@ -68,6 +80,14 @@ fn render(proto: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_nested_enum_follows_the_fields_of_its_message() {
+        let nested =
+            "message M {\n  // E.\n  enum E {\n    // A.\n    A = 0;\n  }\n  E e = 1;\n}\n";
+        let flat = "message M {\n  E e = 1;\n}\n// E.\nenum E {\n  // A.\n  A = 0;\n}\n";
+        assert_eq!(render(nested), render(flat));
+    }
 
     #[test]
     fn declarations_become_tables() {
