@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use accounts::commands::Access as KeyAccess;
-use kv_node::accounts::{Applicant, Bounds, Caller, Denied, Forbidden, Known, Place};
+use kv_node::accounts::{Applicant, Bounds, Caller, Denied, Known, Place};
 use kv_node::node::Handle;
 use monitor::{Refusal, Request};
 
@@ -78,9 +78,9 @@ impl<'a> Access<'a> {
     }
 
     /// Runs a check of the user's permissions, if there is a user.
-    pub(crate) fn check(
+    pub(crate) fn check<E: std::fmt::Display>(
         &self,
-        check: impl FnOnce(&Bounds<'_>) -> Result<(), Forbidden>,
+        check: impl FnOnce(&Bounds<'_>) -> Result<(), E>,
     ) -> Result<(), Refusal> {
         let Some(known) = &self.user else {
             return Ok(());
@@ -100,7 +100,8 @@ impl<'a> Access<'a> {
             _ if is_signed_in || request.is_local() => Ok(()),
             Some(_) => Err(sign_in_required()),
             None => Err(Refusal::forbidden(
-                "without a password, this can be seen only from the node's machine, at localhost",
+                "without a password, this can be seen only at localhost, from the node's own \
+                 machine or container; `kontiki user add` creates a user to sign in with",
             )),
         }
     }

@@ -34,7 +34,11 @@ pub(super) async fn list(
     if prefix.len() > KEY_BYTES_MAX {
         return Err(Refusal::bad_request("the prefix is longer than any key"));
     }
-    access.check(|bounds| bounds.allow_prefix(&prefix, true))?;
+    access.allow("scan")?;
+    access.check(|bounds| {
+        let covered = bounds.allow_prefix(&prefix, true);
+        covered.map_err(|error| format!("{error}: enter a prefix that its key patterns cover"))
+    })?;
     let (keys, cursor) = match database {
         0 => list_in_order(handle, &prefix, &cursor).await?,
         _ => scan(handle, database, &prefix, &cursor).await?,
