@@ -32,14 +32,15 @@ pub(crate) struct Settings {
         value_name = "ID=ADDR"
     )]
     peers: Vec<Peer>,
-    /// Join a running cluster: gRPC addresses of some of its nodes. With --peers, it applies
-    /// only if this node is not listed there, so that all nodes can share their settings
+    /// Join a running cluster, with a new --node-id: gRPC addresses of some of its nodes. With
+    /// --peers, it applies only if this node is not listed there, so that all nodes can share
+    /// their settings
     #[arg(long, env = "KONTIKI_JOIN", value_delimiter = ',', value_name = "ADDR")]
     join: Vec<String>,
     /// With --join: stay a non-voting read replica, for a zone that writes should not wait for
     #[arg(long, env = "KONTIKI_LEARNER", num_args = 0..=1, default_missing_value = "true", value_parser = BoolishValueParser::new(), value_name = "BOOL")]
     learner: Option<bool>,
-    /// The newest feature level that this node supports. Hold one node at the cluster's current
+    /// The highest feature level that this node agrees to. Hold one node at the cluster's current
     /// level to keep an upgrade reversible [default: the newest]
     #[arg(long, env = "KONTIKI_MAX_FEATURE_LEVEL", value_name = "LEVEL")]
     max_feature_level: Option<u32>,
@@ -121,7 +122,7 @@ pub(crate) struct Settings {
     /// [default: 10s]
     #[arg(long, env = "KONTIKI_LOAD_PERIOD", value_name = "DURATION")]
     load_period: Option<Span>,
-    /// Memory budget for caching values that are on disk, such as 4GiB [default: 4 GiB]
+    /// Memory for cached records, such as 4GiB [default: 4 GiB]
     #[arg(long, env = "KONTIKI_ENGINE_MEMORY", value_name = "SIZE")]
     engine_memory: Option<ByteSize>,
     /// Size of the recent changes from which watches can resume [default: 64 MiB]

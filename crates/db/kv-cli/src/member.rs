@@ -17,7 +17,7 @@ pub(crate) struct MemberArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Change {
-    /// Add a node as a learner (a non-voting replica). Start it with `serve --join`.
+    /// Add a node as a learner (a non-voting replica). Start it with `serve --node-id ID --join`.
     Add {
         /// An id that no member has.
         id: u64,

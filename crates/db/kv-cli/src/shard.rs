@@ -107,7 +107,7 @@ enum Command {
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Move a node's replicas, except that of group 1, to other nodes, before `kontiki member
+    /// Move a node's replicas, except those of groups 0 and 1, to other nodes, before `kontiki member
     /// remove`.
     Drain {
         #[command(flatten)]
@@ -136,7 +136,7 @@ enum Planned {
     Move(MoveArgs),
     /// Spread the slots evenly over the groups; the same as no command
     Balance(BalanceArgs),
-    /// Move a node's replicas, except that of group 1, to other nodes
+    /// Move a node's replicas, except those of groups 0 and 1, to other nodes
     Drain(DrainArgs),
 }
 

@@ -46,7 +46,8 @@ const EVENTS_MAX: usize = 64;
 /// starts the same cluster again. Ctrl-C stops it.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct UpArgs {
-    /// Number of nodes; three survive the loss of one [default: 3, or what the directory has]
+    /// Number of nodes, up to 9; three survive the loss of one [default: 3, or what the directory
+    /// has]
     #[arg(long, env = "KONTIKI_NODES", value_name = "N")]
     nodes: Option<u16>,
     /// Number of shards (Raft groups), each led by one of the nodes [default: 1, or what the

@@ -39,7 +39,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<Table> {
         method: "Simulated nodes run the real migration and transaction code. Each group has\n\
             three nodes of its own, 200 keys and eight clients, and serves 250 requests\n\
             per second. This shows how the protocol scales, not hardware performance. A\n\
-            real cluster has at most 32 nodes.\n\
+            real cluster has at most 16 nodes.\n\
             \n\
             ![Throughput and rebalancing time by nodes](images/groups.svg)"
             .to_owned(),
