@@ -83,8 +83,9 @@ pub struct Following {
     news: watch::Receiver<()>,
     /// Migrations whose departure from the source was delivered, or precedes the watch.
     left: BTreeSet<u64>,
-    /// A group that has ended, possibly with undelivered changes.
-    ended: Option<GroupId>,
+    /// The groups that had ended before the watch's start. Any other may have ended with
+    /// undelivered changes.
+    past: BTreeSet<GroupId>,
     /// A group whose stream has ended at a gap in its history, and the revision after that gap.
     gap: Option<(GroupId, LogIndex)>,
 }
@@ -172,7 +173,7 @@ impl Following {
             tellers: JoinSet::new(),
             news,
             left: BTreeSet::new(),
-            ended: None,
+            past: BTreeSet::new(),
             gap: None,
             handle,
         };
@@ -191,7 +192,8 @@ impl Following {
             if let Some(group) = places.keys().find(|group| !all.contains_key(group)) {
                 return Err(FollowError::Ended(*group));
             }
-            following.ended = all.keys().copied().find(|group| !groups.contains(group));
+        } else {
+            following.past = ended(&known.configuration).collect();
         }
         for group in groups {
             let from = places.as_ref().map(|places| {
@@ -324,16 +326,22 @@ impl Following {
         let Some(known) = self.handle.node().shards.known() else {
             return Ok(());
         };
-        for group in alive(&known.configuration) {
+        self.add_missing(&known.configuration).await.map(drop)
+    }
+
+    /// Returns true if any group was not watched yet.
+    async fn add_missing(&mut self, configuration: &Configuration) -> Result<bool, FollowError> {
+        let before = self.groups.len();
+        for group in alive(configuration) {
             if !self.groups.contains_key(&group) {
                 self.add(group, Some(LogIndex::new(1))).await?;
             }
         }
-        Ok(())
+        Ok(self.groups.len() > before)
     }
 
     /// Checks whether a migration that a group waits for left its source before the revision from
-    /// which that source is watched. Returns true if the group need not wait any more.
+    /// which that source is watched. Returns true if the waits must be checked again.
     async fn look_back(&mut self) -> Result<bool, FollowError> {
         let waiting = self.groups.iter().filter_map(|(id, group)| {
             let shift = group.waits_for?;
@@ -353,9 +361,13 @@ impl Following {
                 };
             }
             if !is_to_come {
-                // The source may be the group that has ended, whose last changes were never
-                // delivered.
-                if let Some(ended) = self.ended {
+                // While the consumer was slow, the source may have joined, and even ended.
+                let known = self.handle.certain_shards().await?;
+                if self.add_missing(&known.configuration).await? {
+                    return Ok(true);
+                }
+                let ended = ended(&known.configuration).find(|it| !self.past.contains(it));
+                if let Some(ended) = ended {
                     return Err(FollowError::Ended(ended));
                 }
                 self.left.insert(shift);
@@ -374,6 +386,12 @@ fn alive(configuration: &Configuration) -> BTreeSet<GroupId> {
     let groups = configuration.groups.iter();
     let alive = groups.filter(|(id, group)| **id == HOME_GROUP || !group.nodes.is_empty());
     alive.map(|(id, _)| *id).collect()
+}
+
+/// The groups that have none any more.
+fn ended(configuration: &Configuration) -> impl Iterator<Item = GroupId> {
+    let (alive, all) = (alive(configuration), configuration.groups.keys());
+    all.copied().filter(move |group| !alive.contains(group))
 }
 
 /// Starts watching a local replica, from a revision or from now.

@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kv::client::{Change, Client, Options, Watch, change};
 use kv::node::{ExecuteError, Handle};
 use kv_core::{Batch, Command, Deadline, Expiry, Once, Put, Reply, ReplyError, RequestName};
+use kv_node::shards::follow::{FollowError, Following};
 use kv_proto::kv::v1 as pb;
 use kv_proto::kv::v1::kv_client::KvClient;
+use shard_core::Configuration;
 use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::transport::Channel;
@@ -252,4 +254,50 @@ async fn who_knows_of_one_group_only_is_refused_and_clearing_everything_ends_a_w
         }
     };
     assert_eq!(gone.code, Code::OutOfRange, "{gone}");
+}
+
+/// Watches that have not been polled while group 2 joined, got a write of `foo`, and left again.
+async fn stalled_watches(handle: &Handle) -> Vec<Following> {
+    let mut watches = Vec::new();
+    // Each picks at random between the new configuration and the first changes.
+    for _ in 0..64 {
+        let watch = within("a watch", handle.database().watch_all("".into(), None)).await;
+        watches.push(watch.unwrap());
+    }
+    change_groups(handle, |it| it.join(group(2), vec![n(2)])).await;
+    let slots = [kv_core::hash_slot(b"foo")].into_iter().collect();
+    change_groups(handle, |it| it.assign(&slots, group(2))).await;
+    set(handle, "foo", "old").await;
+    change_groups(handle, |it| it.leave(group(2))).await;
+    set(handle, "foo", "new").await;
+    watches
+}
+
+async fn next_value(watch: &mut Following) -> Result<Vec<u8>, FollowError> {
+    loop {
+        let (_, piece) = within("changes", watch.next()).await?;
+        let revisions = piece.revisions.iter();
+        for change in revisions.flat_map(|it| kv_core::Change::all(&it.changes)) {
+            if let kv_core::Change::Put { value, .. } = change {
+                return Ok(value.to_vec());
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_watch_does_not_overlook_a_group_that_joins_and_leaves() {
+    let cluster = TestCluster::started(3).await;
+    let mut watches = stalled_watches(&cluster.handle(n(1))).await;
+    let mut late = watches.split_off(32);
+    for watch in &mut watches {
+        assert_eq!(next_value(watch).await.unwrap(), b"old");
+        assert_eq!(next_value(watch).await.unwrap(), b"new");
+    }
+    let without = |it: &Configuration| Ok(it.without(n(2))?.unwrap_or_else(|| it.clone()));
+    change_groups(&cluster.handle(n(1)), without).await;
+    for watch in &mut late {
+        let error = next_value(watch).await.unwrap_err();
+        assert!(matches!(error, FollowError::Ended(_)), "{error}");
+    }
 }
