@@ -24,8 +24,30 @@ pub struct Watch {
     /// Identifies the cluster that `places` belong to; empty before the first answer.
     origin: Bytes,
     call: Option<(Target, Streaming<WatchResponse>)>,
-    /// The number of consecutive nodes that lacked the needed history.
-    gone: usize,
+    gone: Gone,
+}
+
+/// The consecutive calls that lacked the needed history.
+#[derive(Debug, Default)]
+struct Gone {
+    count: usize,
+    /// The last one's error message.
+    message: String,
+    /// A response has arrived since. That ends the series, unless the same error follows: a call
+    /// may deliver changes of other groups before it fails.
+    has_response: bool,
+}
+
+impl Gone {
+    /// Counts a call, and returns the length of the series.
+    fn add(&mut self, message: &str) -> usize {
+        if core::mem::take(&mut self.has_response) && self.message != message {
+            self.count = 0;
+        }
+        message.clone_into(&mut self.message);
+        self.count += 1;
+        self.count
+    }
 }
 
 /// The watch's position in one group.
@@ -72,7 +94,7 @@ impl Client {
                 .collect(),
             origin: Bytes::new(),
             call: None,
-            gone: 0,
+            gone: Gone::default(),
         }
     }
 }
@@ -104,7 +126,7 @@ impl Watch {
                 Some((target, stream)) => {
                     let status = match timeout(SILENCE_MAX, stream.message()).await {
                         Ok(Ok(Some(answer))) => {
-                            self.gone = 0;
+                            self.gone.has_response = true;
                             return Ok(self.take(answer));
                         }
                         Ok(Ok(None)) => Status::unavailable("the node ended the watch"),
@@ -116,9 +138,8 @@ impl Watch {
                     (target, status)
                 }
             };
-            self.gone += usize::from(status.code() == Code::OutOfRange);
             let hopeless = match status.code() {
-                Code::OutOfRange => self.gone >= self.client.channels.count(),
+                Code::OutOfRange => self.gone.add(status.message()) >= self.client.channels.count(),
                 Code::InvalidArgument
                 | Code::Internal
                 | Code::Unimplemented
@@ -204,5 +225,20 @@ impl Watch {
         let partial = answer.changes.iter().rev().take_while(is_partial);
         place.known += partial.count();
         answer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_ends_a_series_of_missing_history_unless_the_error_repeats() {
+        let mut gone = Gone::default();
+        assert_eq!([gone.add("before 7"), gone.add("before 9")], [1, 2]);
+        for count in 1..=3 {
+            gone.has_response = true;
+            assert_eq!(gone.add("no group 4"), count);
+        }
     }
 }
