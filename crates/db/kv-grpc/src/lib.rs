@@ -16,6 +16,7 @@ mod health;
 mod held;
 mod incoming;
 mod kv_service;
+mod leaderless;
 mod lease;
 mod lock_service;
 mod operations;

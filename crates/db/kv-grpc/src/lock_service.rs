@@ -13,6 +13,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::deadline::{read_within, timeout, within};
 use super::guard::allow_lock;
+use super::leaderless::until_leaderless;
 use super::status;
 
 /// Serves locks.
@@ -45,6 +46,7 @@ impl pb::lock_server::Lock for LockService {
             let pushes = PushQueue::new(PushLimits::CALL);
             let acquired = tokio::select! {
                 acquired = self.handle.database().acquire_lock_while(claim, ttl, wait, pushes, check) => acquired?,
+                status = until_leaderless(&self.handle), if !wait.is_zero() => return Err(status),
                 _ = closing.wait_for(|closing| *closing) => return Err(failed(
                     Code::Unavailable,
                     "the node is shutting down: retry on another node, which keeps your position \

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status};
 
 use super::kv_service::KvService;
+use super::leaderless::until_leaderless;
 use super::{guard, status};
 
 /// The most responses queued for the client.
@@ -195,7 +196,8 @@ fn sharded() -> Status {
 }
 
 impl Begun {
-    /// Runs until the client disconnects, the history is compacted, or the frontend shuts down.
+    /// Runs until the client disconnects, the history is compacted, the node has no leader, or
+    /// the frontend shuts down.
     pub(super) async fn serve(
         self,
         handle: Handle,
@@ -207,6 +209,7 @@ impl Begun {
         let end = tokio::select! {
             forbidden = guard::until_forbidden(&handle, &prefix) => Some(forbidden),
             () = handle.database().until_sharded(), if is_one => Some(sharded()),
+            status = until_leaderless(&handle) => Some(status),
             end = self.tell(&handle, &answers) => end,
             _ = closing.wait_for(|closing| *closing) => Some(failed(
                 Code::Unavailable,

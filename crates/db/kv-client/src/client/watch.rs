@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kv_proto::kv::v1::{Change, WatchRequest, WatchResponse};
+use kv_proto::reason;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
@@ -25,6 +26,8 @@ pub struct Watch {
     origin: Bytes,
     call: Option<(Target, Streaming<WatchResponse>)>,
     gone: Gone,
+    /// The last node had no leader. The timeout does not apply until one responds again.
+    is_outage: bool,
 }
 
 /// The consecutive calls that lacked the needed history.
@@ -95,6 +98,7 @@ impl Client {
             origin: Bytes::new(),
             call: None,
             gone: Gone::default(),
+            is_outage: false,
         }
     }
 }
@@ -106,9 +110,11 @@ impl Watch {
     /// # Errors
     ///
     /// [`Code::OutOfRange`] when no node has the history from that revision on, or the cluster was
-    /// replaced. Otherwise when no node answers within [`super::Options::timeout`].
+    /// replaced. Otherwise when no node answers within [`super::Options::timeout`]. A running watch
+    /// waits for as long as the cluster has no leader.
     pub async fn next(&mut self) -> Result<WatchResponse, Failed> {
-        let deadline = Instant::now() + self.client.timeout;
+        // Waiting for changes does not count towards the timeout.
+        let mut since = self.call.is_none().then(Instant::now);
         let mut backoff = BACKOFF;
         let mut search = self.client.channels.search();
         loop {
@@ -126,13 +132,14 @@ impl Watch {
                 Some((target, stream)) => {
                     let status = match timeout(SILENCE_MAX, stream.message()).await {
                         Ok(Ok(Some(answer))) => {
-                            self.gone.has_response = true;
+                            (self.gone.has_response, self.is_outage) = (true, false);
                             return Ok(self.take(answer));
                         }
                         Ok(Ok(None)) => Status::unavailable("the node ended the watch"),
                         Ok(Err(status)) => status,
                         Err(_) => Status::unavailable("the node stopped responding"),
                     };
+                    self.is_outage |= reason::of_status(&status) == "NO_LEADER";
                     let target = target.clone();
                     self.call = None;
                     (target, status)
@@ -147,7 +154,8 @@ impl Watch {
                 | Code::PermissionDenied => true,
                 _ => false,
             };
-            let is_late = Instant::now() + backoff.delay() > deadline;
+            let failing_for = since.get_or_insert_with(Instant::now).elapsed();
+            let is_late = !self.is_outage && failing_for + backoff.delay() > self.client.timeout;
             let client = &self.client;
             if let Some(failed) = client
                 .give_up(&mut search, &target, &status, hopeless, is_late)

@@ -180,3 +180,36 @@ async fn another_node_goes_on_without_a_gap_or_a_repetition() {
     let last = client.get("n", Consistency::Linearizable).await.unwrap();
     assert_eq!(last.unwrap().value, expected[COUNT - 1]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_leader_ends_a_watch_and_the_client_outlasts_the_outage() {
+    let mut cluster = TestCluster::new(3);
+    cluster.tune = |config| config.read_timeout = Duration::from_secs(1);
+    for id in [1, 2, 3].map(n) {
+        cluster.start(id).await;
+    }
+    cluster.leader().await;
+    let _frontend = open(cluster.nodes.get_mut(&n(1)).unwrap());
+    let address = cluster.address(n(1)).to_owned();
+    let client = Client::new(&Options::new([address.clone()])).unwrap();
+    let mut watch = begun(&client, "", None).await;
+    let watching = tokio::spawn(async move { next(&mut watch, 1).await });
+    let channel = Channel::from_shared(format!("http://{address}")).unwrap();
+    let mut plain = KvClient::new(channel.connect_lazy());
+    let stream = within("a watch", plain.watch(pb::WatchRequest::default())).await;
+    let mut stream = stream.unwrap().into_inner();
+    cluster.kill(n(2));
+    cluster.kill(n(3));
+    let ended = within("the end of the call", async {
+        loop {
+            if let Err(status) = stream.message().await {
+                return status;
+            }
+        }
+    });
+    assert_eq!(kv_proto::reason::of_status(&ended.await), "NO_LEADER");
+    cluster.start(n(2)).await;
+    cluster.leader().await;
+    done(client.put("k", "v", Expiry::Never).await);
+    assert_eq!(watching.await.unwrap()[0].value, "v");
+}
