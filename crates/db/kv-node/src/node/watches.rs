@@ -39,7 +39,9 @@ pub struct Watch {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum WatchError {
     /// The requested revisions are no longer retained.
-    #[error("{0}, or ended by a flush or a restore: list the keys, and watch from there")]
+    #[error(
+        "{0}, or ended by a flush, a snapshot or a restore: list the keys, and watch from there"
+    )]
     Gone(#[from] HistoryGone),
     /// The replica has reached its limit of watches.
     #[error("this node has {WATCHES_MAX} watches already")]

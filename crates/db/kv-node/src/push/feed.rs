@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use crate::error::ReadError;
 use crate::node::handle::ReplicaHandle;
+use crate::node::watches::WatchError;
 use crate::push::hub::Hub;
 use crate::shards::follow::{FollowError, Following};
 
@@ -85,8 +86,15 @@ async fn follow_forever(home: &ReplicaHandle) {
     let hub = &home.node().push;
     // Whether clients may have cached keys while no feed ran.
     let mut has_gap = false;
+    let mut has_warned = false;
     loop {
-        if let Ok(mut following) = begin(home).await {
+        let begun = begin(home).await;
+        let is_full = matches!(begun, Err(FollowError::Watch(WatchError::TooMany)));
+        if !core::mem::replace(&mut has_warned, is_full) && is_full {
+            let error = WatchError::TooMany;
+            tracing::warn!("keyspace notifications and client tracking need a watch: {error}");
+        }
+        if let Ok(mut following) = begun {
             if has_gap {
                 hub.broker.invalidate_all();
             }
@@ -97,7 +105,7 @@ async fn follow_forever(home: &ReplicaHandle) {
                         (piece.revisions.iter()).for_each(|it| deliver(hub, group, it));
                     }
                     Err(error) => {
-                        tracing::info!(
+                        tracing::warn!(
                             "keyspace notifications may be lost, and caches are flushed: {error}"
                         );
                         hub.broker.invalidate_all();
