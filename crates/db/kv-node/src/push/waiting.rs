@@ -14,7 +14,7 @@ pub struct Waiting {
     hub: Arc<Hub>,
     ticket: Ticket,
     wake: Arc<Notify>,
-    has_blocked: bool,
+    takes_surplus: bool,
 }
 
 impl Waiting {
@@ -24,25 +24,30 @@ impl Waiting {
             ticket: hub.arrive(wanted, keys, Arc::clone(&wake)),
             hub,
             wake,
-            has_blocked: false,
+            takes_surplus: true,
         }
     }
 
     /// The index of the key that the client may take from, given the elements that each key has.
     #[must_use]
     pub fn choose(&self, available: &[u64]) -> Option<usize> {
-        self.hub.choose(self.ticket, available, !self.has_blocked)
+        self.hub.choose(self.ticket, available, self.takes_surplus)
     }
 
     /// Announces to all nodes that the client has blocked. Later clients queue behind it. Returns
     /// true if a peer was notified, which may have seen a change without waking it.
     pub async fn block(&mut self) -> bool {
-        self.has_blocked = true;
+        self.takes_surplus = false;
         let mut is_told = false;
         for response in self.hub.announce(self.ticket) {
             is_told |= response.await.is_ok();
         }
         is_told
+    }
+
+    /// Lets the client take an element that those ahead of it do not need, as before it blocked.
+    pub const fn allow_surplus(&mut self) {
+        self.takes_surplus = true;
     }
 
     /// As dropping it, but waits until all nodes know.

@@ -36,6 +36,11 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// A client that has closed its sending side is still served if the first probe is this quick.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
+/// At its timeout, a client waits this long for a probe, and between attempts while its keys have
+/// elements.
+const LAST_PROBE_MAX: Duration = Duration::from_millis(500);
+const OVERTIME_PAUSE: Duration = Duration::from_millis(20);
+
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
 struct Wait {
     frontend: Arc<Frontend>,
@@ -161,7 +166,7 @@ impl Wait {
         let (sender, mut unblocked) = oneshot::channel();
         self.client.pushes.lock().unblock = Some(sender);
         let mut failing_since = has_failed.then(Instant::now);
-        let mut backoff = Duration::ZERO;
+        let (mut backoff, mut check_at) = (Duration::ZERO, deadline);
         loop {
             let may_end = self.in_doubt.is_none();
             tokio::select! {
@@ -174,7 +179,14 @@ impl Wait {
                 },
                 // A null reply means that the keys were empty, which a failed attempt has not
                 // established.
-                () = until(deadline), if failing_since.is_none() => return Ok(None),
+                () = until(check_at), if failing_since.is_none() => {
+                    let overtime = deadline.map_or(Duration::ZERO, |it| it.elapsed());
+                    if overtime > limits::BLOCKED_OUTAGE_MAX || !self.has_elements().await {
+                        return Ok(None);
+                    }
+                    self.waiting.allow_surplus();
+                    check_at = Some(Instant::now() + OVERTIME_PAUSE);
+                }
                 () = sleep(backoff), if failing_since.is_some() => {
                     backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
                 }
@@ -196,6 +208,19 @@ impl Wait {
                 }
             }
         }
+    }
+
+    /// Whether the keys have elements. A long queue is served one commit at a time, so one of them
+    /// may be this client's although its turn has not come.
+    async fn has_elements(&mut self) -> bool {
+        if !matches!(self.blocking.wanted(), Wanted::List | Wanted::SortedSet) {
+            return false;
+        }
+        let Ok(Ok(Some(reply))) = timeout(LAST_PROBE_MAX, self.probe()).await else {
+            return false;
+        };
+        let available = self.blocking.probed(reply);
+        available.is_ok_and(|counts| counts.iter().any(|count| *count > 0))
     }
 
     async fn attempt(&mut self) -> Attempt {

@@ -66,6 +66,21 @@ async fn clients_of_all_nodes_are_served_in_arrival_order_from_keys_of_all_group
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_does_not_time_out_while_its_element_waits_behind_another_client() {
+    let site = Site::of(1).await;
+    let handle = site.cluster.handle(n(1));
+    // It heads the queue, and its pop never commits.
+    let mut slow = (handle.database()).wait_for(kv_node::push::Wanted::List, vec!["q".into()]);
+    slow.block().await;
+    let mut producer = site.connect(n(1)).await;
+    producer.write("RPUSH q a").await;
+    let mut worker = blocked(&site, n(1), "BLPOP q 0.05").await;
+    producer.write("RPUSH q b").await;
+    assert_eq!(worker.next().await, "[q a]");
+    assert_eq!(producer.call("LRANGE q 0 -1").await, "[b]");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_between_groups_wakes_the_waiter_of_its_destination() {
     let site = Site::sharded().await;
     let [a, b, c] = site.key_per_group().await;
