@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::compare::{Repair, Scope, compare};
+use crate::compare::{Repair, Scope, compare, is_before_redis_7};
 use crate::convert::{Converter, Expiry};
 use crate::deadlines::{Holds, now_ms};
 use crate::dump::Dump;
@@ -246,7 +246,9 @@ impl Import {
     ) -> Result {
         let (sides, report) = ((source, &self.target), &self.report);
         let has_fields = translator.holds.has_fields;
-        let scope = if translator.is_inexact || report.progress().refusals > 0 {
+        let is_old = signals.interrupt(is_before_redis_7(source)).await;
+        let is_old = is_old.map_err(|it| it.with_hint(UNCOMPARED))?;
+        let scope = if is_old || translator.is_inexact || report.progress().refusals > 0 {
             Some(Scope::All)
         } else {
             has_fields.then_some(Scope::Hashes)

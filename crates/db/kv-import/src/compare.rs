@@ -34,6 +34,17 @@ struct Database<'a> {
     report: &'a Report,
 }
 
+/// Such a source replicates durations instead of dates. It may also replicate a script instead of
+/// its effects, and Redis 5 drops the deadline from `INCRBYFLOAT`.
+pub(crate) async fn is_before_redis_7(source: &Endpoint) -> Result<bool> {
+    let server = Keys::open(source, 0)
+        .call(Request::of("INFO server"))
+        .await?;
+    let version = info(&server, "redis_version");
+    let major = version.and_then(|it| it.split('.').next()?.parse::<u32>().ok());
+    Ok(major.is_none_or(|it| it < 7))
+}
+
 /// Reports each key that differs, or hands it to `repair`.
 pub(crate) async fn compare(
     (source, target): (&Endpoint, &Endpoint),
@@ -43,11 +54,7 @@ pub(crate) async fn compare(
 ) -> Result {
     report.begin(Stage::Comparing);
     let first = Keys::open(source, 0);
-    let version = info(
-        &first.call(Request::of("INFO server")).await?,
-        "redis_version",
-    );
-    let major = version.and_then(|it| it.split('.').next()?.parse::<u32>().ok());
+    let has_dates = !is_before_redis_7(source).await?;
     let keyspace = first.call(Request::of("INFO keyspace")).await?;
     for number in 0..DATABASES {
         let database = Database {
@@ -55,7 +62,7 @@ pub(crate) async fn compare(
             source: Keys::open(source, number),
             target: Keys::open(target, number),
             is_used: info(&keyspace, &format!("db{number}")).is_some(),
-            has_dates: major.is_some_and(|it| it >= 7),
+            has_dates,
             has_field_deadlines,
             repair,
             report,
@@ -95,7 +102,8 @@ impl Database<'_> {
             Err(Mismatch::TooLarge) => "it has elements that are too large to compare".to_owned(),
             Err(Mismatch::Differs(reason)) => reason,
         };
-        if self.is_excused(theirs.or(ours).flatten()) {
+        // Without a deadline, the target's key would outlive the source's.
+        if ours != Some(None) && self.is_excused(theirs.or(ours).flatten()) {
             return Ok(());
         }
         self.differ(key, &reason).await

@@ -197,7 +197,8 @@ impl Peer {
     const fn advice(&self) -> &'static str {
         match self.side {
             Side::Source => {
-                "the URL needs the server's user and password, and rediss:// if it uses TLS; \
+                "the URL needs the server's user (none for Redis 5) and password, and rediss:// if \
+                 it uses TLS; \
                  --source-tls-dir names a directory with a private CA (ca.crt) and a client \
                  certificate (tls.crt, tls.key)"
             }
