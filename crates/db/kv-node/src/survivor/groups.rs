@@ -83,6 +83,8 @@ pub(super) fn revive(
         groups.push(empty_group(&old.join("nobody"), missing.clone())?);
     }
     decide(&groups)?;
+    // Afterwards, because the decisions of transactions expire.
+    align(&groups)?;
 
     let dir = new.join("engine");
     let engine = open(&dir, HOME_GROUP)?;
@@ -173,10 +175,19 @@ fn open(dir: &Path, group: GroupId) -> Result<FjallEngine, SurvivorError> {
 
 /// Applies a command as if it were the next entry.
 fn run(engine: &FjallEngine, command: &Command<'_>) -> Result<Reply, SurvivorError> {
+    run_after(engine, 0, command)
+}
+
+/// The same, some time after the last entry.
+fn run_after(
+    engine: &FjallEngine,
+    span_ms: u64,
+    command: &Command<'_>,
+) -> Result<Reply, SurvivorError> {
     let mut batch = Batch::new();
     batch.push(command);
     let mut payload = BytesMut::new();
-    begin_payload(&mut payload, engine.view().now_ms());
+    begin_payload(&mut payload, engine.view().now_ms() + span_ms);
     payload.extend_from_slice(batch.bytes());
     let (index, term) = (engine.applied().next(), engine.applied_term());
     let mut replies = Vec::new();
@@ -283,6 +294,20 @@ fn decide(groups: &[Left]) -> Result<(), SurvivorError> {
     Ok(())
 }
 
+/// Advances all groups to the date of the latest. An idle group's time stands still, and [`Union`]
+/// keeps each key's remaining time to live, which is right only for a single instant.
+fn align(groups: &[Left]) -> Result<(), SurvivorError> {
+    let date_ms = |left: &Left| {
+        let time = left.engine.view().time();
+        time.date_of(time.now_ms())
+    };
+    let latest_ms = groups.iter().map(date_ms).max().unwrap_or(0);
+    for left in groups.iter().filter(|left| date_ms(left) < latest_ms) {
+        run_after(&left.engine, latest_ms - date_ms(left), &Command::Tick)?;
+    }
+    Ok(())
+}
+
 /// Installs the union of all groups in an engine. Returns its last index and term.
 fn unite(
     groups: &[Left],
@@ -298,4 +323,46 @@ fn unite(
         dir: dir.to_path_buf(),
         source,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_core::{Deadline, Expiry, Put, hash_slot};
+
+    use super::*;
+
+    /// A group with the slots of these keys, and a group with all others.
+    fn two_groups(dir: &Path, keys: &[&[u8]]) -> [Left; 2] {
+        let some: SlotSet = keys.iter().map(|key| hash_slot(key)).collect();
+        let mut others = SlotSet::all();
+        others.remove(&some);
+        [("a", some), ("b", others)]
+            .map(|(name, slots)| empty_group(&dir.join(name), slots).unwrap())
+    }
+
+    #[test]
+    fn keys_keep_their_deadlines_whichever_group_was_idle() {
+        for times_ms in [[1_000, 21_000], [21_000, 1_000]] {
+            let dir = tempfile::tempdir().unwrap();
+            let (groups, keys) = (two_groups(dir.path(), &[b"a"]), [b"a", b"b"]);
+            for ((left, key), time_ms) in groups.iter().zip(keys).zip(times_ms) {
+                let put = Command::Put(Put {
+                    expiry: Expiry::Set(Deadline::After(60_000)),
+                    ..Put::new(key, b"value")
+                });
+                assert_eq!(run_after(&left.engine, time_ms, &put).unwrap(), Reply::Ok);
+            }
+            align(&groups).unwrap();
+            let united = open(&dir.path().join("united"), HOME_GROUP).unwrap();
+            unite(&groups, &united, dir.path()).unwrap();
+            for (key, time_ms) in keys.into_iter().zip(times_ms) {
+                let with_value = false;
+                let reply = run(&united, &Command::Look { key, with_value }).unwrap();
+                let Reply::Seen(seen) = reply else {
+                    panic!("{reply:?}")
+                };
+                assert_eq!(seen.record.unwrap().0.expires_ms, time_ms + 60_000);
+            }
+        }
+    }
 }
