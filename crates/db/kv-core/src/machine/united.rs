@@ -41,6 +41,16 @@ impl StateMachine {
                     Phase::Sealed => 1,
                     Phase::Coming | Phase::Going => continue,
                 };
+                // A stale replica has missed the end of its migration, and all writes since.
+                let has_ended = |other: &&Self| {
+                    other.shards.as_ref().is_some_and(|other| {
+                        let mut slots = participation.slots.iter();
+                        slots.any(|slot| other.here.contains(slot) && other.last.of(slot) == *id)
+                    })
+                };
+                if groups.iter().any(has_ended) {
+                    continue;
+                }
                 let slots = participation.slots.iter();
                 slots.for_each(|slot| claim(slot, (*id, progress)));
             }

@@ -341,6 +341,29 @@ mod tests {
     }
 
     #[test]
+    fn a_source_that_missed_the_end_of_its_migration_gets_no_slot_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let [source, target] = two_groups(dir.path(), &[b"a", b"b", b"c"]);
+        let of = |keys: &[u8]| keys.chunks(1).map(hash_slot).collect::<SlotSet>();
+        shift(&source.engine, 5, ShiftStep::Freeze { slots: of(b"ab") }).unwrap();
+        for (id, step) in [
+            (5, ShiftStep::Open { slots: of(b"ab") }),
+            (5, ShiftStep::Seal { versions: vec![] }),
+            (5, ShiftStep::Take),
+            // One of them moves on to a group that is lost.
+            (6, ShiftStep::Freeze { slots: of(b"b") }),
+            (6, ShiftStep::Drop { count_max: 1 }),
+        ] {
+            shift(&target.engine, id, step).unwrap();
+        }
+        let groups = [target, source];
+        settle(&groups).unwrap();
+        let divided = divide(&groups);
+        assert_eq!(divided[1], of(b"c"));
+        assert!(divided[0].contains(hash_slot(b"a")) && !divided[0].contains(hash_slot(b"b")));
+    }
+
+    #[test]
     fn keys_keep_their_deadlines_whichever_group_was_idle() {
         for times_ms in [[1_000, 21_000], [21_000, 1_000]] {
             let dir = tempfile::tempdir().unwrap();
