@@ -59,8 +59,16 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         .max_by_key(|it| it.last())
         .ok_or_else(|| anyhow!("no data directory was given"))?;
     let (node, dir) = (best.node(), best.dir().to_path_buf());
-    let lost: Vec<_> = best.members().iter().filter(|it| **it != node).collect();
-    let lost = lost.iter().map(|node| node.get().to_string());
+    let is_here = |node| {
+        survivors
+            .iter()
+            .any(|it| it.node() == node && it.damage().is_none())
+    };
+    let lost = best
+        .members()
+        .iter()
+        .filter(|it| **it != node && !is_here(**it));
+    let lost = lost.map(|node| node.get().to_string());
     let lost = lost.collect::<Vec<_>>().join(", ");
     let has_groups = survivors.iter().any(Survivor::has_groups);
     let revived = if has_groups {
@@ -143,7 +151,8 @@ fn check(survivors: &[Survivor], force: bool) -> Result<()> {
         Hint::new(
             format!("{voters} of {members} nodes are here: that is a majority"),
             "start them as they are, and nothing is lost; replace the others one by one (`kontiki \
-             member replace ID`). --force creates a new cluster anyway"
+             member replace ID`). --force creates a new cluster anyway, which is necessary if one \
+             of several groups has lost its majority"
         )
     );
     Ok(())

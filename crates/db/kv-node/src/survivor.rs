@@ -253,6 +253,9 @@ impl Survivor {
             drop(new);
             return groups::revive(&[self], staged, Lost::Refuse);
         }
+        if engine.view().is_restoring() {
+            return Err(SurvivorError::Restoring);
+        }
         let revision = engine.persist().map_err(of_engine)?;
         let view = engine.view();
         let (keys, time) = (view.len(), view.time());
