@@ -5,8 +5,9 @@
 
 use crate::command::{Changes, Command};
 use crate::opcode::{Description, Effect, Keys};
+use crate::restore::RestoreStep;
 use crate::shards::{PartStep, ShiftStep};
-use crate::system::SHARDS;
+use crate::system::{RESTORES, SHARDS};
 use crate::types::databases::DatabaseCommand;
 
 impl<'a> Command<'a> {
@@ -116,7 +117,11 @@ impl<'a> Command<'a> {
             Self::System(change) => change
                 .writes
                 .iter()
-                .all(|(name, _)| name.starts_with(SHARDS)),
+                .all(|(name, _)| name.starts_with(SHARDS) || name.starts_with(RESTORES)),
+            Self::Restore(restore) => matches!(
+                restore.step,
+                RestoreStep::Seal | RestoreStep::End { .. } | RestoreStep::Abandon
+            ),
             Self::Read(_) => true,
             other => other
                 .describe()

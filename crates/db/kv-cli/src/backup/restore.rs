@@ -35,7 +35,8 @@ pub(super) const LACKS_SLOTS: &str =
     "the backup lacks the keys of slots that migrated while it was made";
 
 const OUTCOME_UNKNOWN: &str = "no data is visible unless the last step committed: check with \
-    `kontiki list --limit 1`; otherwise the restore is rolled back in a minute";
+    `kontiki list --limit 1`; otherwise the restore is rolled back once a majority can write, a minute \
+    later; `kontiki status` names stopped nodes and full disks";
 
 /// Bytes of records per step: the size of the log entries that nodes build.
 const STEP_BYTES: usize = 1 << 20;

@@ -127,6 +127,8 @@ fn a_batch_adds_nothing_if_none_of_its_commands_does() {
     let mut batch = Batch::new();
     assert!(batch.adds_nothing());
     batch.push(&Command::Delete { keys: vec![b"k"] });
+    let step = kv_core::RestoreStep::Abandon;
+    batch.push(&Command::Restore(kv_core::Restore { id: 1, step }));
     assert!(batch.adds_nothing());
     batch.put(b"k", b"v");
     batch.push(&Command::Clear);
