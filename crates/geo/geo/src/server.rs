@@ -471,7 +471,7 @@ async fn load(
         if !has_joins && !data_dir.is_proven && state.has_only_region(&region) {
             tracing::warn!(
                 "{} may be a copy, and knows no other region: it will spend as the only one. If \
-                 the store has other regions, restart with --join",
+                 the store has other regions, restart with --join (the game: --geo)",
                 dir.display()
             );
         }
