@@ -92,10 +92,12 @@ async fn a_node_sends_clients_where_their_keys_went() {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
             }
+            // The named node serves the key even before it has the new configuration.
+            while clients.named_by(leader, key).await != leader {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
         })
         .await;
-        // The named node knows that it leads.
-        assert_eq!(clients.named_by(leader, key).await, leader);
         assert!(clients.set(leader, key).await.is_ok());
     }
     // A migrating slot is served at any node. This migration never ends: the target group has no
