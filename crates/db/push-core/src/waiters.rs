@@ -161,6 +161,18 @@ impl WaitQueues {
         waiter.keys.iter().zip(available).position(may_take)
     }
 
+    /// Whether another waiter competes with this one, and is ahead of it at some key. A change of
+    /// that key does not wake this one.
+    #[must_use]
+    pub fn is_behind(&self, ticket: Ticket) -> bool {
+        let Some(Waiter { wanted, keys, .. }) = self.waiters.get(&ticket) else {
+            return false;
+        };
+        let queues = keys.iter().filter_map(|key| self.queues.get(key));
+        let mut heads = queues.filter_map(|queues| queues.get(wanted)?.first());
+        *wanted != Wanted::Entries && heads.any(|head| *head != ticket)
+    }
+
     /// A waiter, if it is queued.
     #[must_use]
     pub fn get(&self, ticket: Ticket) -> Option<&Waiter> {

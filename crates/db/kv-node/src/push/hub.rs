@@ -158,6 +158,10 @@ impl Hub {
         self.blocked.lock().queues.choose(ticket, available, is_new)
     }
 
+    pub(super) fn is_behind(&self, ticket: Ticket) -> bool {
+        self.blocked.lock().queues.is_behind(ticket)
+    }
+
     /// Removes a waiter of any node, and wakes its successors.
     pub(super) fn leave(&self, ticket: Ticket) -> Vec<oneshot::Receiver<Response>> {
         let mut blocked = self.blocked.lock();

@@ -34,6 +34,12 @@ impl Waiting {
         self.hub.choose(self.ticket, available, self.takes_surplus)
     }
 
+    /// Whether another client is ahead of this one, which may therefore have missed a change.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.hub.is_behind(self.ticket)
+    }
+
     /// Announces to all nodes that the client has blocked. Later clients queue behind it. Returns
     /// true if a peer was notified, which may have seen a change without waking it.
     pub async fn block(&mut self) -> bool {

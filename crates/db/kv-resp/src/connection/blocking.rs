@@ -36,10 +36,10 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// A client that has closed its sending side is still served if the first probe is this quick.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
-/// At its timeout, a client waits this long for a probe, and between attempts while its keys have
-/// elements.
-const LAST_PROBE_MAX: Duration = Duration::from_millis(500);
-const OVERTIME_PAUSE: Duration = Duration::from_millis(20);
+/// The pause between the attempts of a client whose timeout has passed while its keys have elements.
+/// It grows with the overtime, so that a long queue does not slow the pops that it waits for.
+const OVERTIME_PAUSE_MIN: Duration = Duration::from_millis(20);
+const OVERTIME_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
 struct Wait {
@@ -54,6 +54,9 @@ struct Wait {
     session: PopSession,
     /// A pop whose outcome is unknown. It must be repeated before anything else happens.
     in_doubt: Option<Batch>,
+    /// The last probe found elements that this client could take. A queue is served one commit at
+    /// a time, so one of them may be its own although its turn has not come.
+    has_elements: bool,
 }
 
 /// The result of one attempt: the command's reply, `None` if it found nothing, or a failure that
@@ -93,6 +96,7 @@ impl Connection {
             blocking,
             session: core::mem::take(&mut self.pop_session),
             in_doubt: None,
+            has_elements: false,
         };
         let first = match self.probe_while_connected(&wait).await? {
             Some(Ok(probed)) => wait.take(probed).await,
@@ -177,28 +181,37 @@ impl Wait {
                     )),
                     Ok(Unblock::Timeout) | Err(_) => Ok(None),
                 },
+                () = self.waiting.woken() => {}
                 // A null reply means that the keys were empty, which a failed attempt has not
-                // established.
+                // established. The first client of a queue would have been woken by a change.
                 () = until(check_at), if failing_since.is_none() => {
-                    let overtime = deadline.map_or(Duration::ZERO, |it| it.elapsed());
-                    if overtime > limits::BLOCKED_OUTAGE_MAX || !self.has_elements().await {
+                    if !self.has_elements && !self.waiting.is_behind() {
                         return Ok(None);
                     }
-                    self.waiting.allow_surplus();
-                    check_at = Some(Instant::now() + OVERTIME_PAUSE);
                 }
                 () = sleep(backoff), if failing_since.is_some() => {
                     backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
                 }
-                () = self.waiting.woken() => {}
             }
             // Lets the runtime poll the socket, so that a disconnection is seen before the pop.
             tokio::task::yield_now().await;
             if may_end {
                 self.check_permission()?;
             }
+            let overtime = deadline.and_then(|it| Instant::now().checked_duration_since(it));
+            if overtime.is_some() {
+                self.waiting.allow_surplus();
+            }
             match self.attempt().await {
-                Ok(None) => (failing_since, backoff) = (None, Duration::ZERO),
+                Ok(None) => {
+                    (failing_since, backoff) = (None, Duration::ZERO);
+                    let Some(overtime) = overtime else { continue };
+                    if !self.has_elements || overtime > limits::BLOCKED_OUTAGE_MAX {
+                        return Ok(None);
+                    }
+                    let pause = overtime.clamp(OVERTIME_PAUSE_MIN, OVERTIME_PAUSE_MAX);
+                    check_at = Some(Instant::now() + pause);
+                }
                 Ok(served) => return Ok(served),
                 Err(error) => {
                     let since = failing_since.get_or_insert_with(Instant::now);
@@ -208,19 +221,6 @@ impl Wait {
                 }
             }
         }
-    }
-
-    /// Whether the keys have elements. A long queue is served one commit at a time, so one of them
-    /// may be this client's although its turn has not come.
-    async fn has_elements(&mut self) -> bool {
-        if !matches!(self.blocking.wanted(), Wanted::List | Wanted::SortedSet) {
-            return false;
-        }
-        let Ok(Ok(Some(reply))) = timeout(LAST_PROBE_MAX, self.probe()).await else {
-            return false;
-        };
-        let available = self.blocking.probed(reply);
-        available.is_ok_and(|counts| counts.iter().any(|count| *count > 0))
     }
 
     async fn attempt(&mut self) -> Attempt {
@@ -265,10 +265,13 @@ impl Wait {
         let (frontend, mut chosen) = (Arc::clone(&self.frontend), None);
         let database = frontend.handle.database();
         if let Some(reply) = probed {
-            match self.blocking.probed(reply) {
-                Ok(available) => chosen = self.waiting.choose(&available),
+            let available = match self.blocking.probed(reply) {
+                Ok(available) => available,
                 Err(reply) => return Ok(Some(reply)),
-            }
+            };
+            let competes = *self.blocking.wanted() != Wanted::Entries;
+            self.has_elements = competes && available.iter().any(|count| *count > 0);
+            chosen = self.waiting.choose(&available);
             if chosen.is_none() {
                 return Ok(None);
             }

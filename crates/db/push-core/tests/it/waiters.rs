@@ -24,7 +24,9 @@ fn a_new_client_takes_only_a_surplus_and_a_blocked_one_waits_for_its_turn() {
     assert_eq!(queues.choose(second, &[1, 0, 1], true), None);
     assert_eq!(queues.choose(second, &[2, 1, 2], true), Some(0));
     assert_eq!(queues.choose(second, &[2, 1, 2], false), Some(1));
+    assert!(queues.is_behind(second) && !queues.is_behind(first));
     assert_eq!(queues.leave(first), [second].into());
+    assert!(!queues.is_behind(second));
     assert_eq!(queues.choose(second, &[1, 1, 1], false), Some(0));
     assert_eq!(queues.leave(second), [].into());
     assert!(queues.is_empty());
@@ -40,6 +42,7 @@ fn a_change_wakes_one_client_per_type_and_group_and_every_reader() {
         .chain(&groups)
     {
         let [first, second] = [(); 2].map(|()| queues.arrive(0, wanted.clone(), keys(&["a"])));
+        assert_eq!(queues.is_behind(second), *wanted != Wanted::Entries);
         expected.insert(first);
         expected.extend((*wanted == Wanted::Entries).then_some(second));
     }

@@ -81,6 +81,56 @@ async fn a_client_does_not_time_out_while_its_element_waits_behind_another_clien
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_queue_on_keys_of_several_groups_times_out_only_once_they_are_empty() {
+    const JOBS_PER_KEY: usize = 30;
+    let site = Site::sharded().await;
+    let [a, _, c] = site.key_per_group().await;
+    let (handle, keys) = (site.cluster.handle(n(1)), [&a, &c]);
+    let wanted = kv_node::push::Wanted::List;
+    let mut slow = (handle.database()).wait_for(wanted, keys.map(|it| it.clone().into()).into());
+    slow.block().await;
+    let mut producer = site.connect(n(2)).await;
+    // The slow client's element keeps the others waiting past their timeouts.
+    producer.write(&format!("RPUSH {a} job")).await;
+    let mut workers = Vec::new();
+    for id in [1, 2, 3].map(n).into_iter().cycle().take(3 * JOBS_PER_KEY) {
+        workers.push(blocked(&site, id, &format!("BLPOP {a} {c} 0.01")).await);
+    }
+    let jobs = " job".repeat(JOBS_PER_KEY);
+    let push = format!("MULTI\nRPUSH {a}{jobs}\nRPUSH {c}{jobs}\nEXEC");
+    producer.send(&push).await;
+    let lengths = format!("[{} {JOBS_PER_KEY}]", JOBS_PER_KEY + 1);
+    (producer.expect(&["OK", "QUEUED", "QUEUED", &lengths])).await;
+    drop(slow);
+    let mut served = 0;
+    for worker in &mut workers {
+        let reply = worker.next().await;
+        assert!(reply == "nil" || reply.ends_with(" job]"), "{reply}");
+        served += usize::from(reply != "nil");
+    }
+    assert_eq!(served, 2 * JOBS_PER_KEY + 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_does_not_time_out_while_an_entry_waits_behind_another() {
+    let site = Site::of(1).await;
+    let (handle, wanted) = (
+        site.cluster.handle(n(1)),
+        kv_node::push::Wanted::Group("g".into()),
+    );
+    let mut producer = site.connect(n(1)).await;
+    producer.write("XGROUP CREATE s g $ MKSTREAM").await;
+    let mut slow = (handle.database()).wait_for(wanted, vec!["s".into()]);
+    slow.block().await;
+    let mut worker = blocked(&site, n(1), "XREADGROUP GROUP g c BLOCK 1000 STREAMS s >").await;
+    producer.write("XADD s 1-0 f v").await;
+    // This times out after the consumer's timeout has passed.
+    assert_eq!(producer.call("BLPOP other 1.1").await, "nil");
+    drop(slow);
+    assert_eq!(worker.next().await, "[[s [[1-0 [f v]]]]]");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_between_groups_wakes_the_waiter_of_its_destination() {
     let site = Site::sharded().await;
     let [a, b, c] = site.key_per_group().await;
