@@ -29,7 +29,7 @@ pub enum ExecuteError {
     /// Not executed: the node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,
-    /// Not executed: the leader's disk is full.
+    /// Not executed: no majority of the voters has free disk space.
     #[error("the disk is full: writes are refused until there is space again")]
     DiskFull,
     /// The commands may have been executed, may be executed later, or never.

@@ -75,7 +75,8 @@ impl Monitor {
         let traffic = node.activity.traffic();
         let requests = traffic.resp_commands + traffic.grpc_operations + node.line.lock().requests;
         node.reports.sample(now, requests);
-        node.reports.encode(now, || self.own_report())
+        node.reports
+            .encode(now, node.full_disk.is_full(), || self.own_report())
     }
 
     fn own_report(&self) -> NodeReport {

@@ -1,9 +1,15 @@
 //! Tracks which threads found the disk full. While any does, writes are refused; reads continue,
-//! and leadership moves to a member with free space.
+//! and leadership moves to a member with free space. They are also refused while a majority needs
+//! a peer with a full disk, which must keep room in its log for deletions.
 
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::collections::BTreeSet;
 
 use kv_core::Batch;
+use stdx::NodeId;
+
+use crate::clock;
+use crate::node::handle::ReplicaHandle;
 
 /// The source of a full-disk report.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -80,9 +86,54 @@ impl FullDisk {
     }
 }
 
+/// Marks the groups that cannot commit without a peer whose disk is full. Runs once per heartbeat.
+pub(crate) fn watch_peers(handle: &ReplicaHandle) {
+    let node = handle.node();
+    let (full, live) = (
+        node.reports.full_disks(clock::now()),
+        handle.transport.live_nodes(),
+    );
+    for replica in node.replicas.all() {
+        let is_needed = !full.is_empty()
+            && needs_full_peer(
+                &replica.published.snapshot().membership.voters,
+                &live,
+                &full,
+            );
+        let was_needed = replica.needs_full_peer.swap(is_needed, Ordering::AcqRel);
+        if is_needed && !was_needed && replica.published.is_leading() {
+            tracing::error!(
+                "{} has no majority with free disk space: it accepts only deletions until there \
+                 is space again; `kontiki status` names the full disks",
+                replica.group
+            );
+        }
+    }
+}
+
+fn needs_full_peer(
+    voters: &BTreeSet<NodeId>,
+    live: &BTreeSet<NodeId>,
+    full: &BTreeSet<NodeId>,
+) -> bool {
+    let with_space = voters.intersection(live).filter(|it| !full.contains(it));
+    !voters.is_disjoint(full) && with_space.count() <= voters.len() / 2
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_peer_is_needed_unless_a_live_majority_has_space() {
+        let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId::new).collect();
+        let is_needed =
+            |live, full| needs_full_peer(&nodes(&[1, 2, 3]), &nodes(live), &nodes(full));
+        assert!(!is_needed(&[1, 2, 3], &[2]));
+        assert!(is_needed(&[1, 2, 3], &[2, 3]));
+        assert!(is_needed(&[1, 2], &[2]));
+        assert!(!is_needed(&[1, 4], &[4]), "that is an ordinary outage");
+    }
 
     #[test]
     fn the_disk_is_full_as_long_as_any_component_reports_it() {

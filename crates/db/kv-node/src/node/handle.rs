@@ -164,7 +164,7 @@ impl ReplicaHandle {
         if replica.node.shutting_down.load(Ordering::Acquire) {
             return Ok(Err(ExecuteError::ShuttingDown));
         }
-        match replica.node.full_disk.refusal(&batch) {
+        match replica.disk_refusal(&batch) {
             None => {}
             Some(full_disk::Refusal::UntilAnotherLeads) => {
                 return Err((ExecuteError::DiskFull, batch));

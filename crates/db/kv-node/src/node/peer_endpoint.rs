@@ -80,7 +80,7 @@ fn propose(replica: &Replica, submission: Submission) {
     } else if !replica.published.is_leading() {
         None
     } else {
-        let refusal = replica.node.full_disk.refusal(&submission.batch);
+        let refusal = replica.disk_refusal(&submission.batch);
         refusal.map(|refusal| match refusal {
             full_disk::Refusal::UntilAnotherLeads => ExecuteError::NoLeader { leader: None },
             full_disk::Refusal::UntilThereIsSpace => ExecuteError::DiskFull,

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::Engine;
+use kv_core::Batch;
 use parking_lot::RwLock;
 use stdx::GroupId;
 use tokio::sync::watch;
 
 use crate::node::blocking_permits::BlockingPermits;
+use crate::node::full_disk::Refusal;
 use crate::node::publish::Published;
 use crate::node::shared::Shared;
 use crate::node::staleness::Staleness;
@@ -30,6 +32,8 @@ pub(crate) struct Replica {
     pub(crate) applied_bytes: AtomicU64,
     /// The group has moved to other nodes: this replica must get no requests.
     is_retired: AtomicBool,
+    /// No entry can commit without a peer whose disk is full.
+    pub(crate) needs_full_peer: AtomicBool,
     /// Closes when the replica is dropped. Declared after the engine, because fields drop in order.
     pub(crate) used: watch::Sender<()>,
     /// Must be the last field: see [`Shared::alive`].
@@ -63,6 +67,7 @@ impl Replica {
             blocking_permits: BlockingPermits::default(),
             applied_bytes: AtomicU64::new(0),
             is_retired: AtomicBool::new(false),
+            needs_full_peer: AtomicBool::new(false),
             used: watch::Sender::new(()),
             node,
         }
@@ -71,6 +76,15 @@ impl Replica {
     /// Whether the group has moved to other nodes.
     pub(crate) fn is_retired(&self) -> bool {
         self.is_retired.load(Ordering::Acquire)
+    }
+
+    /// Whether this replica, as the leader, refuses a batch for lack of disk space, and for how
+    /// long.
+    pub(crate) fn disk_refusal(&self, batch: &Batch) -> Option<Refusal> {
+        self.node.full_disk.refusal(batch).or_else(|| {
+            let is_refused = self.needs_full_peer.load(Ordering::Acquire) && !batch.adds_nothing();
+            is_refused.then_some(Refusal::UntilThereIsSpace)
+        })
     }
 }
 

@@ -1,16 +1,17 @@
 //! Status reports between nodes, so that any node's console shows the whole cluster.
 //!
 //! Reports travel with the heartbeat that nodes exchange every second, but only while an operator
-//! is looking at some node: an unobserved cluster sends none.
+//! is looking at some node: an unobserved cluster sends none. A node also says there that its disk
+//! is full.
 //!
 //! ```text
-//! section  wanted u8 | report, or nothing
+//! section  flags u8 | report, or nothing                 flags: 1 reports are wanted, 2 the disk is full
 //! report   requests per second u64 | memory u64 | disk u64 | group ..
 //! group    id u64 | term u64 | applied u64 | keys u64 | lease u8 | count u64 | (node u64 | lag u64) ..
 //! ```
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -23,6 +24,10 @@ use crate::transport::frame::{take_u8, take_u64};
 /// How long a request for reports, and a report, stay valid.
 const LIFETIME: Duration = Duration::from_secs(4);
 
+const WANTS_REPORTS: u8 = 1;
+/// Earlier releases take this for [`WANTS_REPORTS`], which is harmless.
+const DISK_FULL: u8 = 2;
+
 /// The reports that this node wants, owes and has received.
 #[derive(Debug, Default)]
 pub(crate) struct Reports(Mutex<State>);
@@ -32,6 +37,8 @@ struct State {
     read_at: Option<Instant>,
     wanted_by_peer_at: Option<Instant>,
     received: BTreeMap<NodeId, (Instant, NodeReport)>,
+    /// When each peer last said that its disk is full.
+    full_disks: BTreeMap<NodeId, Instant>,
     /// The request counter at the last heartbeat, and its rate since the one before.
     sample: Option<(Instant, u64)>,
     requests_per_second: u64,
@@ -51,6 +58,13 @@ impl Reports {
         received.map(|(node, it)| (*node, it.1.clone())).collect()
     }
 
+    /// The peers whose disks are full.
+    pub(crate) fn full_disks(&self, now: Instant) -> BTreeSet<NodeId> {
+        let mut state = self.0.lock();
+        state.full_disks.retain(|_, at| is_recent(Some(*at), now));
+        state.full_disks.keys().copied().collect()
+    }
+
     /// Records this node's request counter.
     pub(crate) fn sample(&self, now: Instant, requests: u64) {
         let mut state = self.0.lock();
@@ -66,16 +80,22 @@ impl Reports {
         self.0.lock().requests_per_second
     }
 
-    /// The section for the next heartbeat; empty if no node is observed.
-    pub(crate) fn encode(&self, now: Instant, own: impl FnOnce() -> NodeReport) -> Bytes {
+    /// The section for the next heartbeat; empty if there is nothing to say.
+    pub(crate) fn encode(
+        &self,
+        now: Instant,
+        is_disk_full: bool,
+        own: impl FnOnce() -> NodeReport,
+    ) -> Bytes {
         let (is_wanted, is_owed) = {
             let state = self.0.lock();
             let recent = |at| is_recent(at, now);
             (recent(state.read_at), recent(state.wanted_by_peer_at))
         };
         let mut section = BytesMut::new();
-        if is_wanted || is_owed {
-            section.put_u8(is_wanted.into());
+        let flags = (u8::from(is_wanted) * WANTS_REPORTS) | (u8::from(is_disk_full) * DISK_FULL);
+        if flags != 0 || is_owed {
+            section.put_u8(flags);
         }
         if is_owed {
             put_report(&mut section, &own());
@@ -91,8 +111,12 @@ impl Reports {
         mut section: Bytes,
     ) -> Result<(), FrameError> {
         let mut state = self.0.lock();
-        if take_u8(&mut section)? != 0 {
+        let flags = take_u8(&mut section)?;
+        if flags & WANTS_REPORTS != 0 {
             state.wanted_by_peer_at = Some(now);
+        }
+        if flags & DISK_FULL != 0 {
+            state.full_disks.insert(from, now);
         }
         if !section.is_empty() && is_recent(state.read_at, now) {
             state.received.insert(from, (now, take_report(section)?));
@@ -176,15 +200,24 @@ mod tests {
     #[test]
     fn reports_are_sent_only_while_a_node_is_observed() {
         let (a, b) = (Reports::default(), Reports::default());
-        assert!(a.encode(at(1), report).is_empty());
+        assert!(a.encode(at(1), false, report).is_empty());
         assert!(a.read(at(1)).is_empty());
-        b.receive(at(2), A, a.encode(at(2), report)).unwrap();
-        a.receive(at(3), B, b.encode(at(3), report)).unwrap();
+        b.receive(at(2), A, a.encode(at(2), false, report)).unwrap();
+        a.receive(at(3), B, b.encode(at(3), false, report)).unwrap();
         assert_eq!(a.read(at(3)), [(B, report())].into());
 
-        assert!(a.encode(at(8), report).is_empty());
-        assert!(b.encode(at(8), report).is_empty());
+        assert!(a.encode(at(8), false, report).is_empty());
+        assert!(b.encode(at(8), false, report).is_empty());
         assert!(a.read(at(8)).is_empty(), "an old report is not shown");
+    }
+
+    #[test]
+    fn a_disk_counts_as_full_while_its_node_says_so() {
+        let (a, b) = (Reports::default(), Reports::default());
+        b.receive(at(1), A, a.encode(at(1), true, report)).unwrap();
+        assert_eq!(b.full_disks(at(2)), [A].into());
+        assert!(b.encode(at(2), false, report).is_empty());
+        assert!(b.full_disks(at(6)).is_empty());
     }
 
     #[test]

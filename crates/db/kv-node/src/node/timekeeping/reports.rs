@@ -7,6 +7,7 @@ use stdx::NodeId;
 use tokio::time::sleep;
 
 use crate::api::Monitor;
+use crate::node::full_disk;
 use crate::node::handle::ReplicaHandle;
 use crate::node::timekeeping::describe_error;
 
@@ -33,6 +34,7 @@ pub(crate) async fn tell_time(handle: ReplicaHandle) {
     let monitor = Monitor { home };
     loop {
         handle.transport.tell_clocks(&monitor.heartbeat_report());
+        full_disk::watch_peers(&handle);
         for (node, ahead_ms) in handle.clock_errors() {
             let is_astray = ahead_ms.unsigned_abs() > ASTRAY_MS;
             let whose = if node == own { " (this node)" } else { "" };

@@ -52,6 +52,38 @@ async fn no_write_is_refused_while_another_node_has_space() {
     assert!(trouble.contains("free some space in"), "{trouble}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_followers_are_full_accepts_only_deletions() {
+    let mut cluster = TestCluster::new(3);
+    cluster.tune = |config| {
+        if config.node_id != n(1) {
+            config.disk_reserve = ByteSize::bytes(u64::MAX);
+        }
+    };
+    for id in 1..=3 {
+        cluster.start(n(id)).await;
+    }
+    let leads = |all: &[kv::node::Status]| all.iter().all(|it| it.leader == Some(n(1)));
+    cluster.until("the node with space to lead", leads).await;
+    let (leader, mut ledger) = (cluster.handle(n(1)), Ledger::default());
+    within("a refusal", async {
+        while ledger.write(&leader, "value").await != Err(ExecuteError::DiskFull) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    let mut delete = Batch::new();
+    delete.push(&Command::Delete { keys: vec![b"key"] });
+    let deleted = within("an answer", leader.database().execute(delete)).await;
+    assert_eq!(deleted, Ok(vec![Reply::Integer(0)]));
+
+    cluster.kill(n(2));
+    cluster.tune = |_| {};
+    cluster.start(n(2)).await;
+    ledger.write_until_acknowledged(&leader).await;
+    ledger.check(&leader).await;
+}
+
 #[tokio::test]
 async fn what_only_removes_is_taken_on_a_full_disk() {
     let mut cluster = TestCluster::new(1);
