@@ -391,6 +391,11 @@ impl ReplicaHandle {
     ///
     /// See [`AdminError`]; only the leader can do it.
     pub(crate) async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, AdminError> {
+        if let Some(own) = to.filter(|to| *to == self.node().identity.node)
+            && self.replica.published.is_leading()
+        {
+            return Ok(own);
+        }
         self.admin(|answer| Admin::Transfer { to, answer }).await
     }
 

@@ -158,6 +158,9 @@ async fn only_the_leader_changes_members_and_others_say_who_it_is() {
     .await
     .unwrap_err();
     assert_eq!(error.to_string(), "n9 is not another voter");
+    let handle = cluster.handle(leader);
+    let unchanged = within("an answer", handle.admin().transfer(Some(leader))).await;
+    assert_eq!(unchanged.unwrap(), leader);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
