@@ -147,12 +147,12 @@ fn check(survivors: &[Survivor], force: bool) -> Result<()> {
     let members = survivors.iter().max_by_key(|it| it.last());
     let members = members.map_or(0, |it| it.members().len());
     ensure!(
-        force || 2 * voters <= members,
+        force || 2 * voters <= members || !Survivor::are_majority_of_other_groups(survivors),
         Hint::new(
             format!("{voters} of {members} nodes are here: that is a majority"),
             "start them as they are, and nothing is lost; replace the others one by one (`kontiki \
              member replace ID`). --force creates a new cluster anyway, which is necessary if one \
-             of several groups has lost its majority"
+             of several groups has lost all its replicas"
         )
     );
     Ok(())

@@ -44,6 +44,8 @@ pub struct Survivor {
     last: Option<(Term, LogIndex)>,
     /// The same for the groups other than the home group.
     others: BTreeMap<GroupId, Option<(Term, LogIndex)>>,
+    /// The voters of those groups.
+    voters: BTreeMap<GroupId, BTreeSet<NodeId>>,
     damage: Option<CorruptError>,
 }
 
@@ -102,11 +104,19 @@ impl Survivor {
             Err(error) => return Err(error.into()),
         };
         let found = groups.remove(&HOME_GROUP).unwrap_or_default();
-        let others = hosting::on_disk(dir)?.into_iter();
+        let (mut others, mut voters) = (BTreeMap::new(), BTreeMap::new());
+        for (group, founders) in hosting::on_disk(dir)? {
+            let found = groups.get(&group);
+            others.insert(group, found.map(last));
+            let logged = found.and_then(members);
+            voters.insert(
+                group,
+                logged.unwrap_or_else(|| founders.into_iter().collect()),
+            );
+        }
         Ok(Self {
-            others: others
-                .map(|(group, _)| (group, groups.get(&group).map(last)))
-                .collect(),
+            others,
+            voters,
             members: members(&found).unwrap_or_else(|| identity.voters.iter().copied().collect()),
             last: damage.is_none().then(|| last(&found)),
             data,
@@ -151,6 +161,22 @@ impl Survivor {
             HOME_GROUP => self.last,
             group => self.others.get(&group).copied().flatten(),
         }
+    }
+
+    /// Whether the intact survivors are a majority of every group that any of them has, so that
+    /// these groups need no recovery.
+    #[must_use]
+    pub fn are_majority_of_other_groups(survivors: &[Self]) -> bool {
+        let groups: BTreeSet<_> = survivors.iter().flat_map(|it| it.voters.keys()).collect();
+        groups.into_iter().all(|group| {
+            let hosts = survivors.iter().filter(|it| it.voters.contains_key(group));
+            let latest = hosts.clone().max_by_key(|it| it.last_of(*group));
+            let voters = latest.and_then(|it| it.voters.get(group));
+            voters.is_some_and(|voters| {
+                let sound = hosts.filter(|it| it.damage.is_none() && voters.contains(&it.node()));
+                sound.count() > voters.len() / 2
+            })
+        })
     }
 
     /// The other groups of its cluster that it has replicas of.

@@ -281,6 +281,30 @@ async fn groups_killed_during_migrations_and_transactions_become_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn one_group_that_has_lost_its_majority_is_reason_to_recover() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut old = Cluster::start(&directory.path().join("old"), 3);
+    shard(&old, &["join", "2", "--nodes", "2,3"]);
+    fill(&client_of((0..3).map(|at| old.grpc(at))), 0..60).await;
+    for at in 0..3 {
+        old.kill_node(at);
+    }
+    let [one, two, three] = [0, 1, 2].map(|at| old.data_dir(at));
+    let into = directory.path().join("new");
+    let (_, errors) = kontiki(
+        &["recover", text(&two), text(&three), "--into", text(&into)],
+        2,
+    );
+    assert!(errors.contains("that is a majority"), "{errors}");
+    let (out, _) = kontiki(
+        &["recover", text(&one), text(&two), "--into", text(&into)],
+        0,
+    );
+    let (_process, _, found) = recovered(&out, &into).await;
+    assert_eq!(found.len(), 60);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_survivor_with_a_damaged_log_gives_what_stands_before_the_damage() {
     let directory = tempfile::tempdir().unwrap();
     let mut old = Cluster::start(&directory.path().join("old"), 1);

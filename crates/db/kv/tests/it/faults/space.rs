@@ -63,7 +63,7 @@ async fn a_leader_whose_followers_are_full_accepts_only_deletions() {
     for id in 1..=3 {
         cluster.start(n(id)).await;
     }
-    let leads = |all: &[kv::node::Status]| all.iter().all(|it| it.leader == Some(n(1)));
+    let leads = |all: &[kv::node::NodeStatus]| all.iter().all(|it| it.leader == Some(n(1)));
     cluster.until("the node with space to lead", leads).await;
     let (leader, mut ledger) = (cluster.handle(n(1)), Ledger::default());
     within("a refusal", async {
