@@ -11,9 +11,12 @@ use tokio::time::{Instant, sleep_until};
 use crate::play::QUIT;
 use crate::play::wire::News;
 
-/// After the end of input, this much silence means that all commands are done. It exceeds an
-/// attempt's duration under the classic rules.
+/// After the end of input, the client asks to leave after this much silence. It exceeds an attempt's
+/// duration under the classic rules, because older servers take [`QUIT_IF_IDLE`] for [`QUIT`].
 const SILENCE: Duration = Duration::from_secs(5);
+
+/// The server ignores this while the player is at work.
+const QUIT_IF_IDLE: &str = "quit idle";
 
 pub(super) async fn play(
     typed: mpsc::Sender<String>,
@@ -27,6 +30,7 @@ pub(super) async fn play(
     let mut terminal = Terminal::default();
     // The idle deadline, set at the end of input, and whether `QUIT` was sent.
     let (mut silent_at, mut is_left) = (None, false);
+    let mut is_playing = false;
     loop {
         let due = silent_at.unwrap_or_else(|| Instant::now() + SILENCE);
         let heard = tokio::select! {
@@ -37,10 +41,11 @@ pub(super) async fn play(
                 continue;
             }
             () = sleep_until(due), if silent_at.is_some() => {
-                if is_left || typed.send(QUIT.to_owned()).await.is_err() {
+                let line = if is_playing { QUIT_IF_IDLE } else { QUIT };
+                if is_left || typed.send(line.to_owned()).await.is_err() {
                     return Ok(());
                 }
-                (silent_at, is_left) = (Some(Instant::now() + SILENCE), true);
+                (silent_at, is_left) = (Some(Instant::now() + SILENCE), !is_playing);
                 continue;
             }
             _ = tokio::signal::ctrl_c() => return Ok(()),
@@ -53,7 +58,11 @@ pub(super) async fn play(
             }
             Some(News::Prompt(prompt)) if prompt != "> " => println!("{}", prompt.trim_end()),
             Some(News::Secret(on)) => terminal.hide(on)?,
-            Some(News::Connected(false)) => println!("The connection is lost. Trying again."),
+            Some(News::Vitals(_)) => is_playing = true,
+            Some(News::Connected(false)) => {
+                is_playing = false;
+                println!("The connection is lost. Trying again.");
+            }
             Some(News::End(_)) | None => return Ok(()),
             Some(_) => {}
         }

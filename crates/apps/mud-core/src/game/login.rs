@@ -469,8 +469,11 @@ impl Game {
         }
     }
 
-    /// `quit`
-    pub(crate) fn quit(&mut self, who: &str, _: &str) {
+    /// `quit`. A client whose input has ended repeats `quit idle`, which is ignored during work.
+    pub(crate) fn quit(&mut self, who: &str, rest: &str) {
+        if rest == "idle" && self.is_working(who) {
+            return;
+        }
         self.tell(who, "Goodbye. Everything you have stays yours.");
         self.leave(who, "goes home.");
     }

@@ -102,6 +102,12 @@ impl Game {
             .map(|work| work.kind)
     }
 
+    /// Whether a player is at work, or has yet to be told the result.
+    pub(super) fn is_working(&self, who: &str) -> bool {
+        let is_result = |pending: &Pending| matches!(pending, Pending::Mined(of, _) | Pending::Worked(of, ..) if of == who);
+        self.work_of(who).is_some() || self.pending.values().any(|(it, _)| is_result(it))
+    }
+
     /// Ends a player's work. Returns whether there was any.
     pub(super) fn stop_work(&mut self, who: &str) -> bool {
         let work = self.people.get_mut(who).and_then(|it| it.work.take());

@@ -117,6 +117,17 @@ fn who_has_lost_the_connection_stays_for_ten_minutes() {
 }
 
 #[test]
+fn quit_idle_is_ignored_until_the_work_has_ended() {
+    let mut stage = with(&["ann"]);
+    stage.type_line("ann", "mine 20");
+    for is_present in [true, false] {
+        stage.type_line("ann", "quit idle");
+        stage.pass(100 * SECOND);
+        assert_eq!(stage.regions[0].game.place_of("ann").is_some(), is_present);
+    }
+}
+
+#[test]
 fn two_hundred_lines_are_kept_for_who_is_away() {
     let mut stage = with(&["ann", "bob"]);
     stage.lose("bob");
