@@ -1,7 +1,7 @@
 //! Splits a blocking command into steps that do not block.
 //!
-//! Each attempt first *probes* the keys with a read, so a client that finds nothing writes nothing
-//! to the log. It then *takes* from one key, so keys in several groups need no transaction.
+//! Each attempt first *probes* the keys with one read each, so a client that finds nothing writes
+//! nothing to the log. It then *takes* from one key, so keys in several groups need no transaction.
 
 use core::ops::Range;
 use core::time::Duration;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kv_core::collections::{Call, Op, Token, is, parse_timeout, tokens};
 use kv_core::limits::{BATCH_COMMANDS_MAX, KEY_BYTES_MAX};
 use kv_core::number::parse_i64;
-use kv_core::{Command, MapTable, Reply, ReplyError, StateMachine, Transaction};
+use kv_core::{Command, MapTable, Reply, ReplyError, StateMachine};
 
 use crate::waiters::Wanted;
 
@@ -89,9 +89,12 @@ impl BlockingCommand {
         Some(self.timeout).filter(|timeout| !timeout.is_zero())
     }
 
-    /// The read with which an attempt starts, unless it starts with [`Self::take`].
+    /// The reads with which an attempt starts, one per key, unless it starts with [`Self::take`].
+    ///
+    /// They must not run as a cross-shard transaction: under contention that locks the keys, and
+    /// many waiters would lock out the pushes and pops.
     #[must_use]
-    pub fn probe(&self) -> Option<Command<'_>> {
+    pub fn probe(&self) -> Option<Vec<Command<'_>>> {
         let (op, group) = match &self.wanted {
             Wanted::List => (const { Op::named("llen") }, None),
             Wanted::SortedSet => (const { Op::named("zcard") }, None),
@@ -105,24 +108,18 @@ impl BlockingCommand {
         };
         let keys = self.keys().iter();
         let reads = keys.map(|key| Call::new(op, [&**key].into_iter().chain(group), 0));
-        Some(Command::Transaction(Box::new(Transaction {
-            then: reads.map(Command::Call).collect(),
-            ..Transaction::default()
-        })))
+        Some(reads.map(Command::Call).collect())
     }
 
-    /// Turns the reply to [`Self::probe`] into the number of elements that each key has.
+    /// Turns the replies to [`Self::probe`] into the number of elements that each key has.
     ///
     /// # Errors
     ///
     /// The reply with which the command ends.
-    pub fn probed(&mut self, reply: Reply) -> Result<Vec<u64>, Reply> {
-        let Reply::Transaction(done) = reply else {
-            return Err(reply);
-        };
+    pub fn probed(&mut self, replies: Vec<Reply>) -> Result<Vec<u64>, Reply> {
         let is_group = matches!(self.wanted, Wanted::Group(_));
         let mut available = Vec::new();
-        for (nth, reply) in done.replies.into_iter().enumerate() {
+        for (nth, reply) in replies.into_iter().enumerate() {
             // Redis checks the types only up to the first key that has an element.
             let is_reached = !self.has_waited && available.iter().all(|count| *count == 0);
             available.push(match (&reply, self.args.get_mut(self.keys.end + nth)) {

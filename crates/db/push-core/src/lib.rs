@@ -24,4 +24,4 @@ pub use own_writes::OwnWrites;
 pub use session::PopSession;
 pub use subscriptions::{Kind, Message, Subscriptions};
 pub use tracking::Tracking;
-pub use waiters::{Ticket, WaitQueues, Waiter, Wanted};
+pub use waiters::{Prospect, Ticket, WaitQueues, Waiter, Wanted};

@@ -31,6 +31,25 @@ pub enum Wanted {
     Entries,
 }
 
+impl Wanted {
+    /// Whether a probe counts the elements, of which each client takes its own.
+    #[must_use]
+    pub const fn is_counted(&self) -> bool {
+        matches!(self, Self::List | Self::SortedSet)
+    }
+}
+
+/// What a waiter can expect once those ahead of it are served, which takes one commit each.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Prospect {
+    /// The keys are empty, or their elements are not counted.
+    Nothing,
+    /// The waiters ahead need all elements. Some of them may have popped and not left yet.
+    Outnumbered,
+    /// An element remains.
+    Element,
+}
+
 /// A blocked client.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Waiter {
@@ -148,8 +167,7 @@ impl WaitQueues {
     pub fn choose(&self, ticket: Ticket, available: &[u64], is_new: bool) -> Option<usize> {
         let waiter = self.waiters.get(&ticket)?;
         let may_take = |(key, &available): (&Bytes, &u64)| {
-            let queue = self.queues.get(key).and_then(|it| it.get(&waiter.wanted));
-            let mut ahead = queue.into_iter().flat_map(|queue| queue.range(..ticket));
+            let mut ahead = self.ahead(ticket, &waiter.wanted, key);
             let surplus = match (available, &waiter.wanted) {
                 (0, _) => return false,
                 (_, Wanted::Entries) => return true,
@@ -161,16 +179,46 @@ impl WaitQueues {
         waiter.keys.iter().zip(available).position(may_take)
     }
 
-    /// Whether another waiter competes with this one, and is ahead of it at some key. A change of
-    /// that key does not wake this one.
+    /// Whether another waiter is ahead of this one for the elements of a list or sorted set. A
+    /// change of that key does not wake this one.
     #[must_use]
     pub fn is_behind(&self, ticket: Ticket) -> bool {
         let Some(Waiter { wanted, keys, .. }) = self.waiters.get(&ticket) else {
             return false;
         };
-        let queues = keys.iter().filter_map(|key| self.queues.get(key));
-        let mut heads = queues.filter_map(|queues| queues.get(wanted)?.first());
-        *wanted != Wanted::Entries && heads.any(|head| *head != ticket)
+        wanted.is_counted()
+            && keys
+                .iter()
+                .any(|key| self.ahead(ticket, wanted, key).next().is_some())
+    }
+
+    /// What a waiter can expect of the elements that each of its keys has.
+    #[must_use]
+    pub fn prospect(&self, ticket: Ticket, available: &[u64]) -> Prospect {
+        let total = available.iter().copied().fold(0, u64::saturating_add);
+        let waiter = self.waiters.get(&ticket);
+        let Some(Waiter { wanted, keys, .. }) =
+            waiter.filter(|it| it.wanted.is_counted() && total > 0)
+        else {
+            return Prospect::Nothing;
+        };
+        let filled = keys.iter().zip(available).filter(|(_, count)| **count > 0);
+        let mut rivals = BTreeSet::new();
+        for rival in filled.flat_map(|(key, _)| self.ahead(ticket, wanted, key)) {
+            rivals.insert(rival);
+            if rivals.len() as u64 >= total {
+                return Prospect::Outnumbered;
+            }
+        }
+        Prospect::Element
+    }
+
+    /// The waiters that are ahead of a ticket in one queue.
+    fn ahead(&self, ticket: Ticket, wanted: &Wanted, key: &[u8]) -> impl Iterator<Item = Ticket> {
+        let queue = self.queues.get(key).and_then(|it| it.get(wanted));
+        queue
+            .into_iter()
+            .flat_map(move |queue| queue.range(..ticket).copied())
     }
 
     /// A waiter, if it is queued.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kv_core::{Effect, Effects, EventFilter, SystemRecords};
 use parking_lot::{Mutex, RwLock};
 use push_core::wire::{Request, Response};
-use push_core::{Ticket, WaitQueues, Waiter, Wanted};
+use push_core::{Prospect, Ticket, WaitQueues, Waiter, Wanted};
 use stdx::NodeId;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -160,6 +160,10 @@ impl Hub {
 
     pub(super) fn is_behind(&self, ticket: Ticket) -> bool {
         self.blocked.lock().queues.is_behind(ticket)
+    }
+
+    pub(super) fn prospect(&self, ticket: Ticket, available: &[u64]) -> Prospect {
+        self.blocked.lock().queues.prospect(ticket, available)
     }
 
     /// Removes a waiter of any node, and wakes its successors.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use push_core::{Ticket, Wanted};
+use push_core::{Prospect, Ticket, Wanted};
 use tokio::sync::Notify;
 
 use crate::push::hub::Hub;
@@ -38,6 +38,12 @@ impl Waiting {
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.hub.is_behind(self.ticket)
+    }
+
+    /// What the client can expect of the elements that each key has.
+    #[must_use]
+    pub fn prospect(&self, available: &[u64]) -> Prospect {
+        self.hub.prospect(self.ticket, available)
     }
 
     /// Announces to all nodes that the client has blocked. Later clients queue behind it. Returns

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_commands::{Command, Shape, write_reply};
-use kv_core::{Batch, Reply, ReplyError};
+use kv_core::{Batch, Reply, ReplyError, Transaction};
 use kv_node::accounts::Caller;
 use kv_node::push::Waiting;
-use push_core::{BlockingCommand, PopSession, Wanted};
+use push_core::{BlockingCommand, PopSession, Prospect};
 use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -23,7 +23,7 @@ use super::auth::{allows, explain};
 use super::notices::revoke;
 use super::{Connection, listing};
 use crate::clients::Client;
-use crate::error::CommandError;
+use crate::error::{CommandError, FromNode as _};
 use crate::pushes::Unblock;
 use crate::session::Frontend;
 use crate::{limits, random};
@@ -38,7 +38,7 @@ const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
 /// The pause between the attempts of a client whose timeout has passed while its keys have elements.
 /// It grows with the overtime, so that a long queue does not slow the pops that it waits for.
-const OVERTIME_PAUSE_MIN: Duration = Duration::from_millis(20);
+const OVERTIME_PAUSE_MIN: Duration = Duration::from_millis(50);
 const OVERTIME_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
@@ -54,14 +54,16 @@ struct Wait {
     session: PopSession,
     /// A pop whose outcome is unknown. It must be repeated before anything else happens.
     in_doubt: Option<Batch>,
-    /// The last probe found elements that this client could take. A queue is served one commit at
-    /// a time, so one of them may be its own although its turn has not come.
-    has_elements: bool,
+    /// According to the last probe.
+    prospect: Prospect,
 }
 
 /// The result of one attempt: the command's reply, `None` if it found nothing, or a failure that
 /// may be transient.
 type Attempt = Result<Option<Reply>, CommandError>;
+
+/// The replies to a probe, or `None` if the command needs none.
+type Probed = Result<Option<Vec<Reply>>, CommandError>;
 
 impl Connection {
     /// Runs the blocking command that the input begins with. False if the client has disconnected.
@@ -96,7 +98,7 @@ impl Connection {
             blocking,
             session: core::mem::take(&mut self.pop_session),
             in_doubt: None,
-            has_elements: false,
+            prospect: Prospect::Nothing,
         };
         let first = match self.probe_while_connected(&wait).await? {
             Some(Ok(probed)) => wait.take(probed).await,
@@ -125,7 +127,7 @@ impl Connection {
     }
 
     /// Runs the first probe, which may wait for a leader. `None` if the client has disconnected.
-    async fn probe_while_connected(&mut self, wait: &Wait) -> io::Result<Option<Attempt>> {
+    async fn probe_while_connected(&mut self, wait: &Wait) -> io::Result<Option<Probed>> {
         let mut probe = pin!(wait.probe());
         match timeout(HALF_CLOSE_GRACE, probe.as_mut()).await {
             Ok(probed) => Ok(Some(probed)),
@@ -171,6 +173,7 @@ impl Wait {
         self.client.pushes.lock().unblock = Some(sender);
         let mut failing_since = has_failed.then(Instant::now);
         let (mut backoff, mut check_at) = (Duration::ZERO, deadline);
+        let mut was_outnumbered = false;
         loop {
             let may_end = self.in_doubt.is_none();
             tokio::select! {
@@ -182,10 +185,10 @@ impl Wait {
                     Ok(Unblock::Timeout) | Err(_) => Ok(None),
                 },
                 () = self.waiting.woken() => {}
-                // A null reply means that the keys were empty, which a failed attempt has not
-                // established. The first client of a queue would have been woken by a change.
+                // A null reply means that the keys had nothing for this client, which a failed
+                // attempt has not established. A change would have woken the first of a queue.
                 () = until(check_at), if failing_since.is_none() => {
-                    if !self.has_elements && !self.waiting.is_behind() {
+                    if self.prospect == Prospect::Nothing && !self.waiting.is_behind() {
                         return Ok(None);
                     }
                 }
@@ -206,7 +209,13 @@ impl Wait {
                 Ok(None) => {
                     (failing_since, backoff) = (None, Duration::ZERO);
                     let Some(overtime) = overtime else { continue };
-                    if !self.has_elements || overtime > limits::BLOCKED_OUTAGE_MAX {
+                    // The second probe no longer counts clients whose pops were in flight.
+                    let is_hopeless = match self.prospect {
+                        Prospect::Nothing => true,
+                        Prospect::Outnumbered => core::mem::replace(&mut was_outnumbered, true),
+                        Prospect::Element => false,
+                    };
+                    if is_hopeless || overtime > limits::BLOCKED_OUTAGE_MAX {
                         return Ok(None);
                     }
                     let pause = overtime.clamp(OVERTIME_PAUSE_MIN, OVERTIME_PAUSE_MAX);
@@ -232,17 +241,36 @@ impl Wait {
         self.take(probed).await
     }
 
-    /// Reads what the keys hold. `None` if the command needs no probe.
-    async fn probe(&self) -> Result<Option<Reply>, CommandError> {
-        let Some(probe) = self.blocking.probe() else {
+    /// Reads what the keys hold.
+    async fn probe(&self) -> Probed {
+        let Some(reads) = self.blocking.probe() else {
             return Ok(None);
         };
         let database = self.frontend.handle.database();
-        settled(listing::read(database, &probe, None).await?).map(Some)
+        let replies = if database.is_sharded() {
+            let mut batch = Batch::new();
+            reads.iter().for_each(|read| batch.push(read));
+            let replies = database.execute(batch).await;
+            replies.map_err(CommandError::of_execute)?
+        } else {
+            let together = kv_core::Command::Transaction(Box::new(Transaction {
+                then: reads,
+                ..Transaction::default()
+            }));
+            match listing::read(database, &together, None).await? {
+                Reply::Transaction(done) => done.replies,
+                error => vec![error],
+            }
+        };
+        replies
+            .into_iter()
+            .map(settled)
+            .collect::<Result<_, _>>()
+            .map(Some)
     }
 
     /// Completes an attempt after its probe.
-    async fn take(&mut self, probed: Option<Reply>) -> Attempt {
+    async fn take(&mut self, probed: Option<Vec<Reply>>) -> Attempt {
         let reply = self.choose_and_take(probed).await?;
         Ok(self.served(reply))
     }
@@ -252,7 +280,7 @@ impl Wait {
         let reply = reply.filter(|reply| {
             let is_served = self.blocking.is_served(reply);
             // Another client was faster, but a later key may have an element.
-            if !is_served && matches!(self.blocking.wanted(), Wanted::List | Wanted::SortedSet) {
+            if !is_served && self.blocking.wanted().is_counted() {
                 self.waiting.wake();
             }
             is_served
@@ -261,16 +289,15 @@ impl Wait {
         reply
     }
 
-    async fn choose_and_take(&mut self, probed: Option<Reply>) -> Attempt {
+    async fn choose_and_take(&mut self, probed: Option<Vec<Reply>>) -> Attempt {
         let (frontend, mut chosen) = (Arc::clone(&self.frontend), None);
         let database = frontend.handle.database();
-        if let Some(reply) = probed {
-            let available = match self.blocking.probed(reply) {
+        if let Some(replies) = probed {
+            let available = match self.blocking.probed(replies) {
                 Ok(available) => available,
                 Err(reply) => return Ok(Some(reply)),
             };
-            let competes = *self.blocking.wanted() != Wanted::Entries;
-            self.has_elements = competes && available.iter().any(|count| *count > 0);
+            self.prospect = self.waiting.prospect(&available);
             chosen = self.waiting.choose(&available);
             if chosen.is_none() {
                 return Ok(None);

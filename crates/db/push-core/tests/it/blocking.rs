@@ -34,8 +34,9 @@ impl Data {
     }
 
     fn probe(&mut self, blocking: &mut BlockingCommand) -> Result<Vec<u64>, Reply> {
-        let reply = self.run(&blocking.probe().unwrap());
-        blocking.probed(reply)
+        let reads = blocking.probe().unwrap();
+        let replies = reads.into_iter().map(|read| self.run(&read)).collect();
+        blocking.probed(replies)
     }
 }
 

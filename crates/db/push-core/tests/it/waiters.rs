@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use push_core::wire::Request;
-use push_core::{Ticket, WaitQueues, Wanted};
+use push_core::{Prospect, Ticket, WaitQueues, Wanted};
 use stdx::{NodeId, Prng};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -33,6 +33,16 @@ fn a_new_client_takes_only_a_surplus_and_a_blocked_one_waits_for_its_turn() {
 }
 
 #[test]
+fn a_client_ahead_on_several_keys_needs_only_one_element() {
+    let mut queues = WaitQueues::new(NodeId::new(1));
+    let [_, _, last] = [(); 3].map(|()| queues.arrive(0, Wanted::List, keys(&["a", "b"])));
+    assert_eq!(queues.prospect(last, &[0, 0]), Prospect::Nothing);
+    assert_eq!(queues.prospect(last, &[1, 1]), Prospect::Outnumbered);
+    assert_eq!(queues.prospect(last, &[2, 1]), Prospect::Element);
+    assert_eq!(queues.choose(last, &[2, 1], true), None);
+}
+
+#[test]
 fn a_change_wakes_one_client_per_type_and_group_and_every_reader() {
     let mut queues = WaitQueues::new(NodeId::new(1));
     let groups = ["g", "h"].map(|name| Wanted::Group(name.into()));
@@ -42,7 +52,7 @@ fn a_change_wakes_one_client_per_type_and_group_and_every_reader() {
         .chain(&groups)
     {
         let [first, second] = [(); 2].map(|()| queues.arrive(0, wanted.clone(), keys(&["a"])));
-        assert_eq!(queues.is_behind(second), *wanted != Wanted::Entries);
+        assert_eq!(queues.is_behind(second), wanted.is_counted());
         expected.insert(first);
         expected.extend((*wanted == Wanted::Entries).then_some(second));
     }

@@ -95,8 +95,15 @@ impl Queues {
         (ticket, is_new): (Ticket, bool),
     ) -> Outcome {
         let mut chosen = None;
-        if let Some(probe) = blocking.probe().map(|it| batch_of(&it)) {
-            let available = match blocking.probed(retry_until_reply(&self.world, &probe).await) {
+        if let Some(reads) = blocking
+            .probe()
+            .map(|it| Vec::from_iter(it.iter().map(batch_of)))
+        {
+            let mut replies = Vec::new();
+            for read in &reads {
+                replies.push(retry_until_reply(&self.world, read).await);
+            }
+            let available = match blocking.probed(replies) {
                 Ok(available) => available,
                 Err(reply) => return Outcome::Served(reply),
             };

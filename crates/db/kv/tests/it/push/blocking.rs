@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kv_node::push::{Waiting, Wanted};
 use stdx::NodeId;
 use tokio::task::JoinSet;
 
@@ -65,69 +66,77 @@ async fn clients_of_all_nodes_are_served_in_arrival_order_from_keys_of_all_group
     }
 }
 
+/// A client that is queued for lists, and never pops.
+async fn stalled(site: &Site, keys: &[&str]) -> Waiting {
+    let keys = keys.iter().map(|key| (*key).to_owned().into()).collect();
+    let mut waiting = (site.cluster.handle(n(1)).database()).wait_for(Wanted::List, keys);
+    waiting.block().await;
+    waiting
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_does_not_time_out_while_its_element_waits_behind_another_client() {
     let site = Site::of(1).await;
-    let handle = site.cluster.handle(n(1));
-    // It heads the queue, and its pop never commits.
-    let mut slow = (handle.database()).wait_for(kv_node::push::Wanted::List, vec!["q".into()]);
-    slow.block().await;
+    let first = stalled(&site, &["q", "r"]).await;
     let mut producer = site.connect(n(1)).await;
     producer.write("RPUSH q a").await;
-    let mut worker = blocked(&site, n(1), "BLPOP q 0.05").await;
-    producer.write("RPUSH q b").await;
+    producer.write("RPUSH r b").await;
+    let mut worker = blocked(&site, n(1), "BLPOP q r 0.05").await;
+    // No element would be left for this client, so it times out, after the worker.
+    assert_eq!(producer.call("BLPOP q r 0.2").await, "nil");
+    drop(first);
     assert_eq!(worker.next().await, "[q a]");
-    assert_eq!(producer.call("LRANGE q 0 -1").await, "[b]");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_queue_on_keys_of_several_groups_times_out_only_once_they_are_empty() {
-    const JOBS_PER_KEY: usize = 30;
+async fn a_long_queue_on_keys_of_several_groups_is_served_past_its_timeouts() {
+    const WORKERS: usize = 30;
     let site = Site::sharded().await;
     let [a, _, c] = site.key_per_group().await;
-    let (handle, keys) = (site.cluster.handle(n(1)), [&a, &c]);
-    let wanted = kv_node::push::Wanted::List;
-    let mut slow = (handle.database()).wait_for(wanted, keys.map(|it| it.clone().into()).into());
-    slow.block().await;
-    let mut producer = site.connect(n(2)).await;
-    // The slow client's element keeps the others waiting past their timeouts.
-    producer.write(&format!("RPUSH {a} job")).await;
+    let (mut producer, mut first) = (site.connect(n(2)).await, Vec::new());
+    for _ in 0..WORKERS {
+        first.push(stalled(&site, &[&a, &c]).await);
+    }
+    for key in [&a, &c] {
+        let jobs = " job".repeat(WORKERS);
+        producer.write(&format!("RPUSH {key}{jobs}")).await;
+    }
     let mut workers = Vec::new();
-    for id in [1, 2, 3].map(n).into_iter().cycle().take(3 * JOBS_PER_KEY) {
+    for id in [1, 2, 3].map(n).into_iter().cycle().take(WORKERS) {
         workers.push(blocked(&site, id, &format!("BLPOP {a} {c} 0.01")).await);
     }
-    let jobs = " job".repeat(JOBS_PER_KEY);
-    let push = format!("MULTI\nRPUSH {a}{jobs}\nRPUSH {c}{jobs}\nEXEC");
-    producer.send(&push).await;
-    let lengths = format!("[{} {JOBS_PER_KEY}]", JOBS_PER_KEY + 1);
-    (producer.expect(&["OK", "QUEUED", "QUEUED", &lengths])).await;
-    drop(slow);
-    let mut served = 0;
+    drop(first);
     for worker in &mut workers {
         let reply = worker.next().await;
-        assert!(reply == "nil" || reply.ends_with(" job]"), "{reply}");
-        served += usize::from(reply != "nil");
+        assert!(reply.ends_with(" job]"), "{reply}");
     }
-    assert_eq!(served, 2 * JOBS_PER_KEY + 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_does_not_time_out_while_an_entry_waits_behind_another() {
-    let site = Site::of(1).await;
-    let (handle, wanted) = (
-        site.cluster.handle(n(1)),
-        kv_node::push::Wanted::Group("g".into()),
-    );
+async fn workers_that_keep_timing_out_on_keys_of_several_groups_do_not_block_a_producer() {
+    const JOBS: usize = 40;
+    let site = Site::sharded().await;
+    let [a, _, c] = site.key_per_group().await;
+    let (sender, mut taken) = tokio::sync::mpsc::channel(JOBS);
+    let mut workers = JoinSet::new();
+    for id in [1, 2, 3].map(n).into_iter().cycle().take(60) {
+        let (mut worker, sender) = (site.connect(id).await, sender.clone());
+        let line = format!("BLPOP {a} {c} 0.2");
+        workers.spawn(async move {
+            loop {
+                let reply = worker.call(&line).await;
+                if reply != "nil" && sender.send(reply).await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
     let mut producer = site.connect(n(1)).await;
-    producer.write("XGROUP CREATE s g $ MKSTREAM").await;
-    let mut slow = (handle.database()).wait_for(wanted, vec!["s".into()]);
-    slow.block().await;
-    let mut worker = blocked(&site, n(1), "XREADGROUP GROUP g c BLOCK 1000 STREAMS s >").await;
-    producer.write("XADD s 1-0 f v").await;
-    // This times out after the consumer's timeout has passed.
-    assert_eq!(producer.call("BLPOP other 1.1").await, "nil");
-    drop(slow);
-    assert_eq!(worker.next().await, "[[s [[1-0 [f v]]]]]");
+    for (job, key) in (0..JOBS).zip([&a, &c].into_iter().cycle()) {
+        producer.write(&format!("RPUSH {key} {job}")).await;
+        let reply = within("a job", taken.recv()).await.unwrap();
+        assert_eq!(reply, format!("[{key} {job}]"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
