@@ -139,7 +139,9 @@ impl Watch {
                         Ok(Err(status)) => status,
                         Err(_) => Status::unavailable("the node stopped responding"),
                     };
-                    self.is_outage |= reason::of_status(&status) == "NO_LEADER";
+                    // A node with users first finds that it cannot confirm the permissions.
+                    let reason = reason::of_status(&status);
+                    self.is_outage |= reason == "NO_LEADER" || reason == "BEHIND";
                     let target = target.clone();
                     self.call = None;
                     (target, status)
