@@ -243,7 +243,7 @@ impl Monitor {
     fn disk_trouble(&self, role: Role) -> Option<Box<str>> {
         let full_disk = &self.home.node().full_disk;
         if !full_disk.is_full() {
-            return None;
+            return self.peer_disk_trouble();
         }
         let own = self.home.node().identity.node.get();
         let dir = self.home.node().config.data_dir.display();
@@ -258,6 +258,16 @@ impl Monitor {
             _ => "it avoids becoming the leader",
         };
         let text = format!("the disk of node {own} is full: {meaning}; free some space in {dir}");
+        Some(text.into())
+    }
+
+    fn peer_disk_trouble(&self) -> Option<Box<str>> {
+        let replicas = self.home.node().replicas.all();
+        let mut led = replicas.iter().filter(|it| it.published.is_leading());
+        let group = led.find(|it| it.needs_full_peer())?.group.get();
+        let text = format!(
+            "group {group} accepts only deletions: no majority of its nodes has free disk space"
+        );
         Some(text.into())
     }
 

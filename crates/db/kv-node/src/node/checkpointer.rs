@@ -320,7 +320,7 @@ impl CheckpointThread {
             }
             Err(error) if error.is_disk_full() => {
                 if full_disk.state(Finder::Checkpoint, true) {
-                    tracing::error!("{error}; this node refuses writes until then");
+                    tracing::error!("{error}; until then this node leads only if no other can");
                 }
                 return Ok(false);
             }
@@ -364,16 +364,13 @@ impl CheckpointThread {
         }
         if full {
             tracing::error!(
-                "the disk of {} is full ({} MiB left): this node refuses writes until there is \
-                 space again; reads continue",
+                "the disk of {} is full ({} MiB left): free some space; writes are refused \
+                 unless a majority of the nodes has space, and reads continue",
                 dir.display(),
                 free >> 20
             );
         } else {
-            tracing::info!(
-                "the disk of {} has space again: writes resume",
-                dir.display()
-            );
+            tracing::info!("the disk of {} has space again", dir.display());
         }
     }
 

@@ -101,10 +101,18 @@ pub(crate) fn watch_peers(handle: &ReplicaHandle) {
                 &full,
             );
         let was_needed = replica.needs_full_peer.swap(is_needed, Ordering::AcqRel);
-        if is_needed && !was_needed && replica.published.is_leading() {
+        if is_needed == was_needed || !replica.published.is_leading() {
+            continue;
+        }
+        if is_needed {
             tracing::error!(
                 "{} has no majority with free disk space: it accepts only deletions until there \
                  is space again; `kontiki status` names the full disks",
+                replica.group
+            );
+        } else {
+            tracing::info!(
+                "{} has a majority with free disk space again",
                 replica.group
             );
         }

@@ -32,8 +32,7 @@ pub(crate) struct Replica {
     pub(crate) applied_bytes: AtomicU64,
     /// The group has moved to other nodes: this replica must get no requests.
     is_retired: AtomicBool,
-    /// No entry can commit without a peer whose disk is full.
-    pub(crate) needs_full_peer: AtomicBool,
+    pub(super) needs_full_peer: AtomicBool,
     /// Closes when the replica is dropped. Declared after the engine, because fields drop in order.
     pub(crate) used: watch::Sender<()>,
     /// Must be the last field: see [`Shared::alive`].
@@ -78,11 +77,16 @@ impl Replica {
         self.is_retired.load(Ordering::Acquire)
     }
 
+    /// Whether no entry can commit without a peer whose disk is full.
+    pub(crate) fn needs_full_peer(&self) -> bool {
+        self.needs_full_peer.load(Ordering::Acquire)
+    }
+
     /// Whether this replica, as the leader, refuses a batch for lack of disk space, and for how
     /// long.
     pub(crate) fn disk_refusal(&self, batch: &Batch) -> Option<Refusal> {
         self.node.full_disk.refusal(batch).or_else(|| {
-            let is_refused = self.needs_full_peer.load(Ordering::Acquire) && !batch.adds_nothing();
+            let is_refused = self.needs_full_peer() && !batch.adds_nothing();
             is_refused.then_some(Refusal::UntilThereIsSpace)
         })
     }

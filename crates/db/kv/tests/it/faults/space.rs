@@ -72,6 +72,8 @@ async fn a_leader_whose_followers_are_full_accepts_only_deletions() {
         }
     })
     .await;
+    let trouble = leader.monitor().status().trouble.unwrap();
+    assert!(trouble.contains("accepts only deletions"), "{trouble}");
     let mut delete = Batch::new();
     delete.push(&Command::Delete { keys: vec![b"key"] });
     let deleted = within("an answer", leader.database().execute(delete)).await;
