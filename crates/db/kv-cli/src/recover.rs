@@ -146,8 +146,12 @@ fn check(survivors: &[Survivor], force: bool) -> Result<()> {
     let voters = sound.filter(|it| it.members().contains(&it.node())).count();
     let members = survivors.iter().max_by_key(|it| it.last());
     let members = members.map_or(0, |it| it.members().len());
+    if let Some(group) = Survivor::group_without_majority(survivors) {
+        eprintln!("group {} has no majority among these nodes", group.get());
+        return Ok(());
+    }
     ensure!(
-        force || 2 * voters <= members || !Survivor::are_majority_of_other_groups(survivors),
+        force || 2 * voters <= members,
         Hint::new(
             format!("{voters} of {members} nodes are here: that is a majority"),
             "start them as they are, and nothing is lost; replace the others one by one (`kontiki \

@@ -163,18 +163,17 @@ impl Survivor {
         }
     }
 
-    /// Whether the intact survivors are a majority of every group that any of them has, so that
-    /// these groups need no recovery.
+    /// A group other than the home group of which the intact survivors are only a minority.
     #[must_use]
-    pub fn are_majority_of_other_groups(survivors: &[Self]) -> bool {
+    pub fn group_without_majority(survivors: &[Self]) -> Option<GroupId> {
         let groups: BTreeSet<_> = survivors.iter().flat_map(|it| it.voters.keys()).collect();
-        groups.into_iter().all(|group| {
+        groups.into_iter().copied().find(|group| {
             let hosts = survivors.iter().filter(|it| it.voters.contains_key(group));
             let latest = hosts.clone().max_by_key(|it| it.last_of(*group));
             let voters = latest.and_then(|it| it.voters.get(group));
-            voters.is_some_and(|voters| {
+            voters.is_none_or(|voters| {
                 let sound = hosts.filter(|it| it.damage.is_none() && voters.contains(&it.node()));
-                sound.count() > voters.len() / 2
+                sound.count() <= voters.len() / 2
             })
         })
     }
