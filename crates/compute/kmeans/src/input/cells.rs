@@ -151,6 +151,8 @@ enum Evidence {
     Is(Decimal),
     /// Ambiguous, as in `1,234`: a decimal or a thousands separator.
     Open,
+    /// As in `1.234`: a decimal point, unless another number shows otherwise.
+    LikelyPoint,
 }
 
 fn evidence(text: &[u8]) -> Evidence {
@@ -184,8 +186,24 @@ fn evidence(text: &[u8]) -> Evidence {
     if mark == Decimal::Comma {
         Evidence::Open
     } else {
-        Evidence::None
+        Evidence::LikelyPoint
     }
+}
+
+/// A note on the first cell like `45.000`, if no cell shows that its point is a decimal point.
+pub(crate) fn doubt_about_point<'a>(cells: impl Iterator<Item = Cow<'a, [u8]>>) -> Option<String> {
+    let mut first = None;
+    for cell in cells {
+        match evidence(&cell) {
+            Evidence::Is(_) => return None,
+            Evidence::LikelyPoint => first = first.or(Some(cell)),
+            Evidence::None | Evidence::Open => {}
+        }
+    }
+    let text = String::from_utf8_lossy(first.as_deref()?);
+    Some(format!(
+        "is read with decimal points; if the point in `{text}` separates thousands, pass --decimal comma"
+    ))
 }
 
 /// Detects the decimal separator of some cells. Fails if it is ambiguous.
@@ -197,7 +215,7 @@ pub(crate) fn decimal<'a>(
     for cell in cells {
         let shown = || String::from_utf8_lossy(&cell).into_owned();
         match (evidence(&cell), &found) {
-            (Evidence::None, _) => {}
+            (Evidence::None | Evidence::LikelyPoint, _) => {}
             (Evidence::Open, _) => open = open.or_else(|| Some(shown())),
             (Evidence::Is(mark), None) => found = Some((mark, shown())),
             (Evidence::Is(mark), Some((known, _))) if mark == *known => {}
@@ -374,5 +392,13 @@ mod tests {
         );
         assert!(parse("1;\"open").unwrap_err().contains("the quote before"));
         assert!(parse("#N/A;x;1").unwrap_err().contains("a spreadsheet"));
+    }
+
+    #[test]
+    fn a_point_before_three_digits_is_in_doubt_until_another_number_settles_it() {
+        let doubt = |cells: &[&str]| doubt_about_point(cells.iter().map(|it| it.as_bytes().into()));
+        assert!(doubt(&["950", "45.000"]).unwrap().contains("`45.000`"));
+        assert_eq!(doubt(&["45.000", "0.5"]), None);
+        assert_eq!(doubt(&["950"]), None);
     }
 }

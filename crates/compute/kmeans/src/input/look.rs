@@ -170,8 +170,12 @@ fn look_at(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
     });
     let decimal = match reading.decimal {
         Some(decimal) => decimal,
-        None => cells::decimal(taken, table.delimiter)?,
+        None => cells::decimal(taken.clone(), table.delimiter)?,
     };
+    // Semicolons are typical where a point separates thousands.
+    if reading.decimal.is_none() && decimal == Decimal::Point && table.delimiter == Some(b';') {
+        notes.extend(cells::doubt_about_point(taken));
+    }
     warn(&columns, &table, first, &take, reading, &mut notes);
     let cells = Cells {
         delimiter: table.delimiter,
