@@ -13,7 +13,7 @@ mod cell;
 mod decoder;
 mod delimiters;
 mod digits;
-mod formatted;
+pub(crate) mod formatted;
 mod json;
 mod layout;
 mod mapper;

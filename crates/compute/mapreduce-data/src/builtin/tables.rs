@@ -11,7 +11,7 @@ use crate::function::{Emit, InputPlan, Output, TaskContext};
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::Split;
 use crate::table::number::Number;
-use crate::table::{Cell, Column, Dialect, Kind, Layout, Scan, ScanOptions, Schema};
+use crate::table::{Cell, Column, Dialect, Kind, Layout, Scan, ScanOptions, Schema, formatted};
 
 /// The arguments `delimiter`, `null` and `output`.
 #[derive(Clone, Debug)]
@@ -131,10 +131,9 @@ pub(super) fn note_text_order(column: Option<&Column>, has_text: bool, out: &mut
 
 pub(super) fn not_a_number(what: &str, cell: &Cell<'_>) -> UserError {
     let text = String::from_utf8_lossy(cell.text());
-    UserError::Failed(format!(
-        "{what}: `{text:.80}` is not a number (if it marks a missing value in CSV, pass it as \
-         --arg null=TEXT)"
-    ))
+    let advice = formatted::advice(cell, false);
+    let advice = advice.unwrap_or("if it marks a missing value in CSV, pass it as --arg null=TEXT");
+    UserError::Failed(format!("{what}: `{text:.80}` is not a number ({advice})"))
 }
 
 /// A comma-separated list. An item that contains a comma is quoted as in CSV.

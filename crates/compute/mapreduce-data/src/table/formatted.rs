@@ -28,7 +28,8 @@ pub(super) fn obstacle<'a, 'b: 'a>(
     Some(format!("it has values like `{text:.80}`; {advice}"))
 }
 
-fn advice(cell: &Cell<'_>, has_negative: bool) -> Option<&'static str> {
+/// How to write a formatted number or date so that it can be read.
+pub(crate) fn advice(cell: &Cell<'_>, has_negative: bool) -> Option<&'static str> {
     let text = str::from_utf8(cell.text().trim_ascii()).ok()?;
     if is_date_with_year_last(text) {
         return Some("write dates as YYYY-MM-DD");

@@ -418,6 +418,9 @@ impl<'a> File<'a> {
             file.read_json(&records);
             return Ok(file);
         }
+        if may_be_json {
+            refuse_json_array(split, &records)?;
+        }
         let (csv, records) = layout(split, records, options, lead)?;
         file.format = Format::Csv(csv);
         file.read_csv(csv.delimiter, &records, options);
@@ -546,6 +549,19 @@ fn refuse_titles(
             "its header seems to be `{header:.80}`, which is not the first row: remove the titles \
              or comments above it, or pass --header none if all rows are data"
         ),
+    })
+}
+
+/// Refuses a JSON array of objects, which would be read as delimited text.
+fn refuse_json_array(split: &Split, records: &[Record]) -> Result<(), InputError> {
+    let bytes = records.iter().flat_map(|(_, record)| record);
+    let start = bytes.filter(|byte| !byte.is_ascii_whitespace()).take(3);
+    if start.ne(b"[{\"") {
+        return Ok(());
+    }
+    Err(InputError::Unsupported {
+        location: split.location.clone(),
+        reason: "it is a JSON array: write one object per line, as `jq -c '.[]'` does".to_owned(),
     })
 }
 

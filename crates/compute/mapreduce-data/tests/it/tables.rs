@@ -154,6 +154,27 @@ fn mistakes_are_named() {
 }
 
 #[test]
+fn a_json_array_and_a_decimal_comma_are_refused_with_their_cause() {
+    let world = World::new();
+    let sum = builtin("groupby", &[("agg", "sum(n)")]);
+    for (name, text, cause) in [
+        ("line.json", "[{\"n\":1},{\"n\":2}]", "a JSON array"),
+        (
+            "indented.json",
+            "[\n  {\n    \"n\": 1\n  }\n]\n",
+            "a JSON array",
+        ),
+        (
+            "comma.csv",
+            "town;n\nOslo;1,5\nRome;2\n",
+            "write numbers as in -1234.5",
+        ),
+    ] {
+        refused(&world, &sum, &[world.write(name, text)], cause);
+    }
+}
+
+#[test]
 fn a_header_is_not_counted_as_a_row() {
     let world = &mut World::new();
     let count = builtin("groupby", &[]);
