@@ -318,6 +318,17 @@ fn start_error(error: StartError) -> anyhow::Error {
             let hint = "add --geo-tls-dir for mTLS between regions, or --insecure-listen on a trusted network";
             Hint::new(error.to_string(), hint).into()
         }
+        StartError::Listen(error @ listen::Error::Open { .. }) => {
+            let hint = "listen on 127.0.0.1; or pass --tls-dir, which covers --web and \
+                        --telnet-tls but not --telnet; or add --insecure-listen on a \
+                        trusted network";
+            Hint::new(error.to_string(), hint).into()
+        }
+        // The world store's region has the game's region as its prefix.
+        StartError::World(geo::StartError::Place(geo::PlaceError::OtherRegion { dir, found })) => {
+            let found = found.strip_suffix("-mud").unwrap_or(&found).to_owned();
+            geo::PlaceError::OtherRegion { dir, found }.into()
+        }
         StartError::Listen(error) | StartError::World(geo::StartError::Listen(error)) => {
             error.into()
         }

@@ -8,11 +8,10 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::play::QUIT;
 use crate::play::wire::News;
 
 /// After the end of input, the client asks to leave after this much silence. It exceeds an attempt's
-/// duration under the classic rules, because older servers take [`QUIT_IF_IDLE`] for [`QUIT`].
+/// duration under the classic rules, because older servers take [`QUIT_IF_IDLE`] for `quit`.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// The server ignores this while the player is at work.
@@ -28,9 +27,9 @@ pub(super) async fn play(
         .name("lines".to_owned())
         .spawn(move || read(&lines, end))?;
     let mut terminal = Terminal::default();
-    // The idle deadline, set at the end of input, and whether `QUIT` was sent.
-    let (mut silent_at, mut is_left) = (None, false);
-    let mut is_playing = false;
+    // The idle deadline, set at the end of input.
+    let mut silent_at = None;
+    let (mut is_playing, mut was_late) = (false, false);
     loop {
         let due = silent_at.unwrap_or_else(|| Instant::now() + SILENCE);
         let heard = tokio::select! {
@@ -41,11 +40,15 @@ pub(super) async fn play(
                 continue;
             }
             () = sleep_until(due), if silent_at.is_some() => {
-                let line = if is_playing { QUIT_IF_IDLE } else { QUIT };
-                if is_left || typed.send(line.to_owned()).await.is_err() {
+                // A sign-in, which hashes a password, gets a second period.
+                let is_over = match is_playing {
+                    true => typed.send(QUIT_IF_IDLE.to_owned()).await.is_err(),
+                    false => core::mem::replace(&mut was_late, true),
+                };
+                if is_over {
                     return Ok(());
                 }
-                (silent_at, is_left) = (Some(Instant::now() + SILENCE), !is_playing);
+                silent_at = Some(Instant::now() + SILENCE);
                 continue;
             }
             _ = tokio::signal::ctrl_c() => return Ok(()),
