@@ -43,6 +43,8 @@ function showSlots({ groups, migrations }) {
 }
 
 function showGroups(state) {
+  // A new leader knows nothing of the log of a node that is down.
+  const isDown = (node) => state.members.some((it) => it.id === node && !it.live);
   const rows = state.groups.map((group) => {
     const swatch = element("span", { className: "swatch", style: { background: colour(group.id) } });
     return [
@@ -54,7 +56,7 @@ function showGroups(state) {
       count(group.term),
       count(group.applied),
       group.has_lease == null ? "–" : group.has_lease ? "held" : "none",
-      group.lags.map(([node, lag]) => `node ${node}: ${count(lag)}`).join(", ") || "–",
+      group.lags.map(([node, lag]) => `node ${node}: ${isDown(node) ? "down" : count(lag)}`).join(", ") || "–",
     ];
   });
   show("groups", table(["Group", "Slots", "Keys", "Leader", "Replicas", "Term", "Applied", "Lease", "Lag in entries"], rows));
