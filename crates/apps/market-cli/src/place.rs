@@ -68,7 +68,7 @@ impl PlaceArgs {
         let cause = error.root_cause().to_string();
         let market = &self.market;
         let message = format!("cannot reach a market at {market}: {cause}");
-        let hint = "is `kontiki market serve` running there? Pass --market for another address, \
+        let hint = "is `kontiki market serve` running there? Pass --endpoint for another address, \
                     and --tls-dir if it uses TLS";
         anyhow::Error::new(Hint::new(message, hint))
     }

@@ -240,7 +240,7 @@ impl Client {
             if since.elapsed() >= timeout {
                 let addresses = self.addresses.join(", ");
                 let error = Error::new(format!("no coordinator answers at {addresses}"))
-                    .hint("start one with `kontiki mr coordinator`, or check --coordinator");
+                    .hint("start one with `kontiki mr coordinator`, or check --endpoint");
                 return Err(match last {
                     Some(last) => error.because(last),
                     None => error,

@@ -198,7 +198,7 @@ async fn connect(
                 config.coordinators.join(", "),
                 config.patience.as_secs()
             ))
-            .hint("start one with `kontiki mr coordinator`, or check --coordinator");
+            .hint("start one with `kontiki mr coordinator`, or check --endpoint");
             return Err(match last.or_else(|| search.trouble.take()) {
                 Some(last) => error.because(last),
                 None => error,

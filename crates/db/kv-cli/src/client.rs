@@ -117,7 +117,7 @@ pub(crate) struct Fenced;
 
 impl fmt::Display for Fenced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("nothing was written: the fencing lock is no longer held")
+        f.write_str("nothing was written: the lock is no longer held")
     }
 }
 

@@ -153,7 +153,7 @@ impl At {
                      actors, and that both sides agree on --tls-dir"
                 }
                 Code::Unimplemented => {
-                    "this is the port for other regions: its actors are on the ports after it"
+                    "this is not an actor's port: the actors are on the ports after the one for other regions"
                 }
                 Code::Unauthenticated => {
                     "pass --user; the password is in KONTIKI_PASSWORD, or prompted for"

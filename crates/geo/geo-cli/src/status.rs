@@ -146,7 +146,7 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
         };
         let mut name = region.name.clone();
         if !region.connected {
-            name.push_str(" (away)");
+            name.push_str(" (unreachable)");
         }
         rows.push([
             name,
