@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv::client::{Change, Client, Consistency, Expiry, Listing, Options, Outcome, Watch, change};
+use kv::client::{
+    Change, Client, Consistency, Expiry, Listing, Options, Outcome, UserScope, Watch, change,
+};
 use kv::grpc::{self, GrpcMetrics};
 use kv::node::Node;
 use kv_proto::kv::v1 as pb;
@@ -183,6 +185,15 @@ async fn another_node_goes_on_without_a_gap_or_a_repetition() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_leader_ends_a_watch_and_the_client_outlasts_the_outage() {
+    outlast_an_outage(false, "NO_LEADER").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_outlasts_an_outage_of_a_cluster_with_users() {
+    outlast_an_outage(true, "BEHIND").await;
+}
+
+async fn outlast_an_outage(has_users: bool, reason: &str) {
     let mut cluster = TestCluster::new(3);
     cluster.tune = |config| config.read_timeout = Duration::from_secs(1);
     for id in [1, 2, 3].map(n) {
@@ -191,8 +202,17 @@ async fn a_node_without_a_leader_ends_a_watch_and_the_client_outlasts_the_outage
     cluster.leader().await;
     let _frontend = open(cluster.nodes.get_mut(&n(1)).unwrap());
     let address = cluster.address(n(1)).to_owned();
-    let client = Client::new(&Options::new([address.clone()])).unwrap();
-    let mut watch = begun(&client, "", None).await;
+    let mut options = Options::new([address.clone()]);
+    let client = Client::new(&options).unwrap();
+    if has_users {
+        done(
+            client
+                .set_user("ann", vec!["on".into()], UserScope::New)
+                .await,
+        );
+    }
+    options.timeout /= 2;
+    let mut watch = begun(&Client::new(&options).unwrap(), "", None).await;
     let watching = tokio::spawn(async move { next(&mut watch, 1).await });
     let channel = Channel::from_shared(format!("http://{address}")).unwrap();
     let mut plain = KvClient::new(channel.connect_lazy());
@@ -207,7 +227,11 @@ async fn a_node_without_a_leader_ends_a_watch_and_the_client_outlasts_the_outage
             }
         }
     });
-    assert_eq!(kv_proto::reason::of_status(&ended.await), "NO_LEADER");
+    let ended = ended.await;
+    let found = kv_proto::reason::of_status(&ended);
+    assert!(found == reason || found == "NO_LEADER", "{ended}");
+    // This takes longer than the timeout of the watch's client.
+    assert!(client.list(&Listing::default()).await.is_err());
     cluster.start(n(2)).await;
     cluster.leader().await;
     done(client.put("k", "v", Expiry::Never).await);
