@@ -145,6 +145,23 @@ fn lines_on_a_pipe_are_done_before_the_end() {
 }
 
 #[test]
+fn input_that_ends_at_a_password_prompt_changes_no_password() {
+    let dir = tempfile::tempdir().unwrap();
+    let game = Game::start(dir.path(), &[]);
+    let mut ann = Player::start(&[&game.web]);
+    let lines = "ann\nyes\nsecret1\nsecret1\nno\npassword\nsecret1\n";
+    ann.input.write_all(lines.as_bytes()).unwrap();
+    drop(ann.input);
+    let mut seen = String::new();
+    ann.output.read_to_string(&mut seen).unwrap();
+    assert!(seen.contains("Your password stays as it is."), "{seen}");
+    assert!(ann.child.0.wait().unwrap().success());
+    let mut ann = Player::start(&[&game.web]);
+    ann.say("ann", "Password:");
+    ann.say("secret1", "Exits:");
+}
+
+#[test]
 fn browsers_and_telnet_clients_can_encrypt() {
     let dir = tempfile::tempdir().unwrap();
     let ca = format!("--ca={}", dir.path().join("ca").display());

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::Result;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::SendError};
 use tokio::time::{Instant, sleep_until};
 
 use crate::play::wire::News;
@@ -42,7 +42,7 @@ pub(super) async fn play(
             () = sleep_until(due), if silent_at.is_some() => {
                 // A sign-in, which hashes a password, gets a second period.
                 let is_over = match is_playing {
-                    true => typed.send(QUIT_IF_IDLE.to_owned()).await.is_err(),
+                    true => ask_to_leave(&typed).await.is_err(),
                     false => core::mem::replace(&mut was_late, true),
                 };
                 if is_over {
@@ -71,6 +71,12 @@ pub(super) async fn play(
         }
         io::stdout().flush()?;
     }
+}
+
+async fn ask_to_leave(typed: &mpsc::Sender<String>) -> Result<(), SendError<String>> {
+    // An empty line cancels a password change, which would take the command for the new password.
+    typed.send(String::new()).await?;
+    typed.send(QUIT_IF_IDLE.to_owned()).await
 }
 
 /// Forwards standard input. Dropping `_end` signals its end.
