@@ -111,7 +111,22 @@ impl BlockingCommand {
         Some(reads.map(Command::Call).collect())
     }
 
-    /// Turns the replies to [`Self::probe`] into the number of elements that each key has.
+    /// The reads to repeat before taking from the key with this index, if the probe was not atomic.
+    ///
+    /// A transaction may have pushed to an earlier key after that was read, and to this key before.
+    /// If the earlier keys are still empty now, they were empty while this key had its element.
+    /// Otherwise one of them is chosen, and rechecked in turn.
+    #[must_use]
+    pub fn recheck(&self, chosen: usize) -> Option<Vec<Command<'_>>> {
+        if chosen == 0 || !self.wanted.is_counted() {
+            return None;
+        }
+        let mut reads = self.probe()?;
+        reads.truncate(chosen);
+        Some(reads)
+    }
+
+    /// Turns the replies to [`Self::probe`] or [`Self::recheck`] into the element count of each key.
     ///
     /// # Errors
     ///

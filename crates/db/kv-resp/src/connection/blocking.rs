@@ -54,7 +54,6 @@ struct Wait {
     session: PopSession,
     /// A pop whose outcome is unknown. It must be repeated before anything else happens.
     in_doubt: Option<Batch>,
-    /// According to the last probe.
     prospect: Prospect,
 }
 
@@ -62,8 +61,17 @@ struct Wait {
 /// may be transient.
 type Attempt = Result<Option<Reply>, CommandError>;
 
-/// The replies to a probe, or `None` if the command needs none.
-type Probed = Result<Option<Vec<Reply>>, CommandError>;
+/// What follows a probe.
+enum Step {
+    /// Take from the key with this index; for `None`, from any.
+    Take(Option<usize>),
+    /// The keys have nothing for this client.
+    Wait,
+    /// The probe has found an error, such as a key of another type.
+    Reply(Reply),
+}
+
+type Probed = Result<Step, CommandError>;
 
 impl Connection {
     /// Runs the blocking command that the input begins with. False if the client has disconnected.
@@ -100,8 +108,8 @@ impl Connection {
             in_doubt: None,
             prospect: Prospect::Nothing,
         };
-        let first = match self.probe_while_connected(&wait).await? {
-            Some(Ok(probed)) => wait.take(probed).await,
+        let first = match self.probe_while_connected(&mut wait).await? {
+            Some(Ok(step)) => wait.take(step).await,
             Some(Err(error)) => Err(error),
             None => return Ok(false),
         };
@@ -127,7 +135,7 @@ impl Connection {
     }
 
     /// Runs the first probe, which may wait for a leader. `None` if the client has disconnected.
-    async fn probe_while_connected(&mut self, wait: &Wait) -> io::Result<Option<Probed>> {
+    async fn probe_while_connected(&mut self, wait: &mut Wait) -> io::Result<Option<Probed>> {
         let mut probe = pin!(wait.probe());
         match timeout(HALF_CLOSE_GRACE, probe.as_mut()).await {
             Ok(probed) => Ok(Some(probed)),
@@ -237,17 +245,47 @@ impl Wait {
             let reply = self.pop(batch, true).await?;
             return Ok(self.served(Some(reply)));
         }
-        let probed = self.probe().await?;
-        self.take(probed).await
+        let step = self.probe().await?;
+        self.take(step).await
     }
 
-    /// Reads what the keys hold.
-    async fn probe(&self) -> Probed {
+    /// Reads what the keys hold, and chooses one.
+    async fn probe(&mut self) -> Probed {
         let Some(reads) = self.blocking.probe() else {
-            return Ok(None);
+            return Ok(Step::Take(None));
         };
+        let (replies, is_atomic) = self.read(reads).await?;
+        let available = match self.blocking.probed(replies) {
+            Ok(available) => available,
+            Err(reply) => return Ok(Step::Reply(reply)),
+        };
+        self.prospect = self.waiting.prospect(&available);
+        let Some(mut chosen) = self.waiting.choose(&available) else {
+            return Ok(Step::Wait);
+        };
+        while !is_atomic && let Some(reads) = self.blocking.recheck(chosen) {
+            let (replies, _) = self.read(reads).await?;
+            match self
+                .blocking
+                .probed(replies)
+                .map(|it| self.waiting.choose(&it))
+            {
+                Ok(Some(earlier)) => chosen = earlier,
+                Ok(None) => break,
+                Err(reply) => return Ok(Step::Reply(reply)),
+            }
+        }
+        Ok(Step::Take(Some(chosen)))
+    }
+
+    /// Returns the replies, and whether they are from one instant.
+    async fn read(
+        &self,
+        reads: Vec<kv_core::Command<'_>>,
+    ) -> Result<(Vec<Reply>, bool), CommandError> {
         let database = self.frontend.handle.database();
-        let replies = if database.is_sharded() {
+        let is_sharded = database.is_sharded();
+        let replies = if is_sharded {
             let mut batch = Batch::new();
             reads.iter().for_each(|read| batch.push(read));
             let replies = database.execute(batch).await;
@@ -262,16 +300,17 @@ impl Wait {
                 error => vec![error],
             }
         };
-        replies
-            .into_iter()
-            .map(settled)
-            .collect::<Result<_, _>>()
-            .map(Some)
+        let replies = replies.into_iter().map(settled).collect::<Result<_, _>>()?;
+        Ok((replies, !is_sharded))
     }
 
     /// Completes an attempt after its probe.
-    async fn take(&mut self, probed: Option<Vec<Reply>>) -> Attempt {
-        let reply = self.choose_and_take(probed).await?;
+    async fn take(&mut self, step: Step) -> Attempt {
+        let reply = match step {
+            Step::Take(chosen) => Some(self.take_from(chosen).await?),
+            Step::Wait => None,
+            Step::Reply(reply) => Some(reply),
+        };
         Ok(self.served(reply))
     }
 
@@ -289,24 +328,13 @@ impl Wait {
         reply
     }
 
-    async fn choose_and_take(&mut self, probed: Option<Vec<Reply>>) -> Attempt {
-        let (frontend, mut chosen) = (Arc::clone(&self.frontend), None);
+    async fn take_from(&mut self, chosen: Option<usize>) -> Result<Reply, CommandError> {
+        let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
-        if let Some(replies) = probed {
-            let available = match self.blocking.probed(replies) {
-                Ok(available) => available,
-                Err(reply) => return Ok(Some(reply)),
-            };
-            self.prospect = self.waiting.prospect(&available);
-            chosen = self.waiting.choose(&available);
-            if chosen.is_none() {
-                return Ok(None);
-            }
-        }
         let take = self.blocking.take(chosen);
         if !take.is_read() {
             let pop = self.session.wrap(take, || random::hex(32));
-            return self.pop(pop, false).await.map(Some);
+            return self.pop(pop, false).await;
         }
         let mut reply = listing::read(database, &take, None).await?;
         if reply == Reply::Error(ReplyError::AcrossGroups) {
@@ -315,7 +343,7 @@ impl Wait {
             let mut replies = frontend.execute_alone(plain).await?;
             reply = replies.pop().ok_or(CommandError::NO_REPLY)?;
         }
-        settled(reply).map(Some)
+        settled(reply)
     }
 
     /// Sends an idempotent pop. If its outcome stays unknown, it is kept for the next attempt.

@@ -96,3 +96,39 @@ fn another_type_is_an_error_only_at_first_and_before_any_element() {
     assert!(before.is_served(&data.run(&before.take(Some(1)))));
     assert!(!behind.is_served(&data.run(&behind.take(Some(0)))));
 }
+
+#[test]
+fn a_pop_takes_from_the_first_key_that_a_transaction_pushes_to_at_any_moment() {
+    let first_filled = |available: Vec<u64>| available.iter().position(|count| *count > 0);
+    for (pushed, first) in [("a b", 0), ("a c", 0), ("b c", 1), ("a b c", 0)] {
+        for (moment, is_reversed) in (0..3).flat_map(|it| [(it, false), (it, true)]) {
+            let (mut data, mut reads_done) = (Data::default(), 0);
+            let mut read = |mut reads: Vec<Command<'_>>| {
+                let count = if is_reversed { reads.len() } else { 0 };
+                reads[..count].reverse();
+                let mut replies = Vec::new();
+                for read in &reads {
+                    for key in pushed.split(' ').filter(|_| reads_done == moment) {
+                        data.run(&call(&format!("rpush {key} job")));
+                    }
+                    reads_done += 1;
+                    replies.push(data.run(read));
+                }
+                replies[..count].reverse();
+                replies
+            };
+            let (mut blocking, mut chosen) = (parse("blpop a b c 0").unwrap(), None);
+            // An attempt that finds nothing is followed by another, because the push wakes it.
+            for _ in 0..2 {
+                let mut next = blocking.probe().filter(|_| chosen.is_none());
+                while let Some(reads) = next {
+                    let replies = read(reads);
+                    let earliest = first_filled(blocking.probed(replies).unwrap());
+                    chosen = earliest.or(chosen);
+                    next = earliest.and_then(|nth| blocking.recheck(nth));
+                }
+            }
+            assert_eq!(chosen, Some(first), "{pushed} before read {moment}");
+        }
+    }
+}

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use kv_core::Reply;
+use kv_core::{Command, Reply};
 use push_core::{BlockingCommand, PopSession, Ticket, Wanted};
 
 use super::containers::{STREAM, batch_of, elements, op, require_success, take};
@@ -95,10 +95,9 @@ impl Queues {
         (ticket, is_new): (Ticket, bool),
     ) -> Outcome {
         let mut chosen = None;
-        if let Some(reads) = blocking
-            .probe()
-            .map(|it| Vec::from_iter(it.iter().map(batch_of)))
-        {
+        let batches = |reads: Vec<Command<'_>>| Vec::from_iter(reads.iter().map(batch_of));
+        let mut next = blocking.probe().map(batches);
+        while let Some(reads) = next {
             let mut replies = Vec::new();
             for read in &reads {
                 replies.push(retry_until_reply(&self.world, read).await);
@@ -107,10 +106,12 @@ impl Queues {
                 Ok(available) => available,
                 Err(reply) => return Outcome::Served(reply),
             };
-            chosen = self.ledger().waiters.choose(ticket, &available, is_new);
+            let earliest = self.ledger().waiters.choose(ticket, &available, is_new);
+            chosen = earliest.or(chosen);
             if chosen.is_none() {
                 return Outcome::Empty;
             }
+            next = earliest.and_then(|nth| blocking.recheck(nth).map(batches));
         }
         let mut pop = self.wrap(session, blocking.take(chosen));
         let reply = loop {

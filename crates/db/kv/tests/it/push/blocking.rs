@@ -66,6 +66,25 @@ async fn clients_of_all_nodes_are_served_in_arrival_order_from_keys_of_all_group
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pop_that_races_with_a_transaction_keeps_the_priority_of_keys_in_different_groups() {
+    let site = Site::sharded().await;
+    let [a, _, c] = site.key_per_group().await;
+    let (mut producer, mut worker) = (site.connect(n(1)).await, site.connect(n(2)).await);
+    let transaction = format!("MULTI\nRPUSH {c} low\nRPUSH {a} high\nEXEC");
+    for round in 0..60 {
+        producer.send(&transaction).await;
+        // Shifts the pop against the transaction.
+        for _ in 0..round % 12 {
+            worker.call("PING").await;
+        }
+        let popped = worker.call(&format!("BLPOP {a} {c} 0")).await;
+        assert_eq!(popped, format!("[{a} high]"));
+        producer.expect(&["OK", "QUEUED", "QUEUED", "[1 1]"]).await;
+        producer.write(&format!("DEL {c}")).await;
+    }
+}
+
 /// A client that is queued for lists, and never pops.
 async fn stalled(site: &Site, keys: &[&str]) -> Waiting {
     let keys = keys.iter().map(|key| (*key).to_owned().into()).collect();
