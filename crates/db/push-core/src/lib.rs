@@ -5,6 +5,7 @@
 //! | [`Subscriptions`] | the receivers of a published message at one node |
 //! | [`WaitQueues`] | the order in which blocked clients of all nodes are served |
 //! | [`BlockingCommand`] | the reads and pops that a blocking command consists of |
+//! | [`Overtime`] | when a client whose timeout has passed gets its null reply |
 //! | [`PopSession`] | the idempotency keys of those pops |
 //! | [`Tracking`] | the clients that may have cached a key |
 //!
@@ -12,6 +13,7 @@
 //! connections, and ends with them. `docs/internals/push.md` has the design.
 
 mod blocking;
+mod overtime;
 mod own_writes;
 mod session;
 mod subscriptions;
@@ -20,6 +22,7 @@ mod waiters;
 pub mod wire;
 
 pub use blocking::BlockingCommand;
+pub use overtime::Overtime;
 pub use own_writes::OwnWrites;
 pub use session::PopSession;
 pub use subscriptions::{Kind, Message, Subscriptions};

@@ -14,7 +14,7 @@ use kv_commands::{Command, Shape, write_reply};
 use kv_core::{Batch, Reply, ReplyError, Transaction};
 use kv_node::accounts::Caller;
 use kv_node::push::Waiting;
-use push_core::{BlockingCommand, PopSession, Prospect};
+use push_core::{BlockingCommand, Overtime, PopSession};
 use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -36,11 +36,6 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// A client that has closed its sending side is still served if the first probe is this quick.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
-/// The pause between the attempts of a client whose timeout has passed while its keys have elements.
-/// It grows with the overtime, so that a long queue does not slow the pops that it waits for.
-const OVERTIME_PAUSE_MIN: Duration = Duration::from_millis(50);
-const OVERTIME_PAUSE_MAX: Duration = Duration::from_secs(1);
-
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
 struct Wait {
     frontend: Arc<Frontend>,
@@ -54,7 +49,7 @@ struct Wait {
     session: PopSession,
     /// A pop whose outcome is unknown. It must be repeated before anything else happens.
     in_doubt: Option<Batch>,
-    prospect: Prospect,
+    overtime: Overtime,
 }
 
 /// The result of one attempt: the command's reply, `None` if it found nothing, or a failure that
@@ -106,7 +101,7 @@ impl Connection {
             blocking,
             session: core::mem::take(&mut self.pop_session),
             in_doubt: None,
-            prospect: Prospect::Nothing,
+            overtime: Overtime::default(),
         };
         let first = match self.probe_while_connected(&mut wait).await? {
             Some(Ok(step)) => wait.take(step).await,
@@ -181,9 +176,8 @@ impl Wait {
         self.client.pushes.lock().unblock = Some(sender);
         let mut failing_since = has_failed.then(Instant::now);
         let (mut backoff, mut check_at) = (Duration::ZERO, deadline);
-        let mut was_outnumbered = false;
         loop {
-            let may_end = self.in_doubt.is_none();
+            let (may_end, mut has_timed_out) = (self.in_doubt.is_none(), false);
             tokio::select! {
                 biased;
                 how = &mut unblocked, if may_end => return match how {
@@ -193,12 +187,12 @@ impl Wait {
                     Ok(Unblock::Timeout) | Err(_) => Ok(None),
                 },
                 () = self.waiting.woken() => {}
-                // A null reply means that the keys had nothing for this client, which a failed
-                // attempt has not established. A change would have woken the first of a queue.
+                // A client whose first attempt or wake-up has failed may have an element waiting.
                 () = until(check_at), if failing_since.is_none() => {
-                    if self.prospect == Prospect::Nothing && !self.waiting.is_behind() {
+                    if !self.overtime.needs_attempt(self.waiting.is_behind()) {
                         return Ok(None);
                     }
+                    has_timed_out = true;
                 }
                 () = sleep(backoff), if failing_since.is_some() => {
                     backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
@@ -217,20 +211,17 @@ impl Wait {
                 Ok(None) => {
                     (failing_since, backoff) = (None, Duration::ZERO);
                     let Some(overtime) = overtime else { continue };
-                    // The second probe no longer counts clients whose pops were in flight.
-                    let is_hopeless = match self.prospect {
-                        Prospect::Nothing => true,
-                        Prospect::Outnumbered => core::mem::replace(&mut was_outnumbered, true),
-                        Prospect::Element => false,
-                    };
-                    if is_hopeless || overtime > limits::BLOCKED_OUTAGE_MAX {
+                    let Some(pause) = self.overtime.pause(overtime) else {
                         return Ok(None);
-                    }
-                    let pause = overtime.clamp(OVERTIME_PAUSE_MIN, OVERTIME_PAUSE_MAX);
+                    };
                     check_at = Some(Instant::now() + pause);
                 }
                 Ok(served) => return Ok(served),
                 Err(error) => {
+                    if has_timed_out && self.in_doubt.is_none() && !self.overtime.expects_element()
+                    {
+                        return Ok(None);
+                    }
                     let since = failing_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > limits::BLOCKED_OUTAGE_MAX {
                         return Err(error);
@@ -259,7 +250,7 @@ impl Wait {
             Ok(available) => available,
             Err(reply) => return Ok(Step::Reply(reply)),
         };
-        self.prospect = self.waiting.prospect(&available);
+        self.overtime.probed(self.waiting.prospect(&available));
         let Some(mut chosen) = self.waiting.choose(&available) else {
             return Ok(Step::Wait);
         };

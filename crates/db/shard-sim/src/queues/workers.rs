@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use kv_core::{Command, Reply};
-use push_core::{BlockingCommand, PopSession, Ticket, Wanted};
+use push_core::{BlockingCommand, Overtime, PopSession, Ticket, Wanted};
 
 use super::containers::{STREAM, batch_of, elements, op, require_success, take};
 use super::{QueueBug, Queues};
@@ -66,17 +66,34 @@ impl Queues {
         let ticket = self.ledger().waiters.arrive(0, wanted, keys);
         let timeout = self.draw(|it| it.duration(Duration::ZERO..WAIT_MAX));
         let deadline = lock(&self.world).now.after(timeout);
-        let mut outcome = self.attempt(session, &mut blocking, (ticket, true)).await;
+        let (mut policy, mut check_at) = (Overtime::default(), deadline);
+        let first = self.attempt(session, &mut blocking, &mut policy, (ticket, true));
+        let mut outcome = first.await;
         while matches!(outcome, Outcome::Empty) {
             blocking.found_nothing();
             turn().await;
             self.notify();
-            if self.ledger().woken.remove(&ticket) {
-                outcome = self.attempt(session, &mut blocking, (ticket, false)).await;
-                self.ledger().summary.woken += u64::from(matches!(outcome, Outcome::Served(_)));
-            } else if lock(&self.world).now >= deadline {
+            let now = lock(&self.world).now;
+            if !self.ledger().woken.remove(&ticket) {
+                if now < check_at {
+                    continue;
+                }
+                let is_behind = self.ledger().waiters.is_behind(ticket);
                 self.check(self.require_nothing_for(ticket, &blocking));
-                break;
+                if !policy.needs_attempt(is_behind) {
+                    break;
+                }
+            }
+            let waiter = (ticket, now >= deadline);
+            outcome = self
+                .attempt(session, &mut blocking, &mut policy, waiter)
+                .await;
+            self.ledger().summary.woken += u64::from(matches!(outcome, Outcome::Served(_)));
+            if now >= deadline {
+                let Some(pause) = policy.pause(now.since(deadline)) else {
+                    break;
+                };
+                check_at = lock(&self.world).now.after(pause);
             }
         }
         let mut ledger = self.ledger();
@@ -92,7 +109,8 @@ impl Queues {
         &self,
         session: &mut PopSession,
         blocking: &mut BlockingCommand,
-        (ticket, is_new): (Ticket, bool),
+        policy: &mut Overtime,
+        (ticket, takes_surplus): (Ticket, bool),
     ) -> Outcome {
         let mut chosen = None;
         let batches = |reads: Vec<Command<'_>>| Vec::from_iter(reads.iter().map(batch_of));
@@ -106,7 +124,13 @@ impl Queues {
                 Ok(available) => available,
                 Err(reply) => return Outcome::Served(reply),
             };
-            let earliest = self.ledger().waiters.choose(ticket, &available, is_new);
+            let earliest = self
+                .ledger()
+                .waiters
+                .choose(ticket, &available, takes_surplus);
+            if chosen.is_none() {
+                policy.probed(self.ledger().waiters.prospect(ticket, &available));
+            }
             chosen = earliest.or(chosen);
             if chosen.is_none() {
                 return Outcome::Empty;

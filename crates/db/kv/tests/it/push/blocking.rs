@@ -108,6 +108,17 @@ async fn a_client_does_not_time_out_while_its_element_waits_behind_another_clien
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_behind_another_times_out_without_a_quorum() {
+    let mut site = Site::of(3).await;
+    site.connect(n(1)).await.write("SET ready yes").await;
+    let _first = stalled(&site, &["q"]).await;
+    let mut worker = blocked(&site, n(1), "BLPOP q 5").await;
+    site.kill(n(2));
+    site.kill(n(3));
+    assert_eq!(worker.next().await, "nil");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_queue_on_keys_of_several_groups_is_served_past_its_timeouts() {
     const WORKERS: usize = 30;
     let site = Site::sharded().await;
