@@ -21,7 +21,7 @@ fn parse(line: &str, content: impl AsRef<[u8]>) -> Result<ArgMatches> {
     fs::write(&path, content).unwrap();
     let line = format!("kontiki {line}").replace("FILE", path.to_str().unwrap());
     let expanded = expand(command, line.split(' ').map(OsString::from).collect())?;
-    let mut matches = command().try_get_matches_from(expanded.words)?;
+    let mut matches = expanded.matches(command)?;
     while let Some((_, inner)) = matches.remove_subcommand() {
         matches = inner;
     }
@@ -74,6 +74,28 @@ fn the_file_supplies_what_no_flag_does() {
         let matches = parse(line, content).unwrap_or_else(|error| panic!("{line}: {error:#}"));
         assert_eq!(values(&matches, id), expected, "{line} with {content}");
     }
+}
+
+#[test]
+fn a_positional_address_can_be_given_as_endpoint() {
+    #[rustfmt::skip]
+    let cases = [
+        ("miner client --endpoint a:1 text 9", "server message max_nonce", "a:1 text 9"),
+        ("miner client text 9 --endpoint=a:1", "server message max_nonce", "a:1 text 9"),
+        ("miner client a:1 -- --endpoint 9", "server message", "a:1 --endpoint"),
+        ("miner worker --endpoint a:1 --config FILE", "server threads", "a:1 2"),
+        ("lsp send --endpoint a:1 data", "server file", "a:1 data"),
+        ("lsp bench --endpoint a:1", "server", "a:1"),
+        ("lsp trace --endpoint a:1", "server", "a:1"),
+        ("mud play --endpoint a:1", "address", "a:1"),
+        ("mud classic --endpoint a:1", "address", "a:1"),
+    ];
+    for (line, ids, expected) in cases {
+        let matches = parse(line, "server = 'b:2'\nthreads = 2").unwrap();
+        let found = Vec::from_iter(ids.split(' ').map(|id| values(&matches, id)));
+        assert_eq!(found.join(" "), expected, "{line}");
+    }
+    assert!(parse("mud play a:1 --endpoint b:2", "").is_err());
 }
 
 #[test]

@@ -18,7 +18,8 @@ use tokio_stream::wrappers::ReceiverStream;
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ClassicArgs {
-    /// An actor's host:port. Actors listen on the ports after the --port of `kontiki geo serve`
+    /// An actor's host:port, also as --endpoint. Actors listen on the ports after the --port of
+    /// `kontiki geo serve`
     #[arg(default_value = "127.0.0.1:6001", value_name = "ADDR")]
     address: String,
     #[command(flatten)]

@@ -35,7 +35,7 @@ const QUIT: &str = "quit";
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct PlayArgs {
-    /// The --web address of `kontiki mud serve`
+    /// The --web address of `kontiki mud serve`; also as --endpoint
     #[arg(default_value = "127.0.0.1:4001", value_name = "ADDR")]
     address: String,
     /// Print plain lines, for screen readers and simple terminals

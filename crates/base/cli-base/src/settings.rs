@@ -5,6 +5,7 @@
 //! comes from. A flag overrides the variable, which overrides the file.
 
 pub mod check;
+mod endpoint;
 mod file;
 
 use std::env;
@@ -82,7 +83,8 @@ pub fn extend(root: Command) -> Command {
 /// As [`expand`].
 pub fn parse(command: MakeCommand) -> Result<ArgMatches> {
     let expanded = expand(command, env::args_os().collect())?;
-    Ok(command().get_matches_from(WORDS.get_or_init(|| expanded.words)))
+    let words = WORDS.get_or_init(|| expanded.words);
+    Ok(endpoint::for_words(command(), words).get_matches_from(words))
 }
 
 /// This process's command line, with the settings that [`parse`] read from its file.
@@ -113,7 +115,7 @@ pub fn expand(command: MakeCommand, words: Vec<OsString>) -> Result<Expanded> {
     }
     let root = command();
     // Parse leniently, because the file may supply required arguments.
-    let lenient = root.clone().ignore_errors(true);
+    let lenient = endpoint::for_words(root.clone(), &expanded.words).ignore_errors(true);
     let Ok(typed) = lenient.try_get_matches_from(&expanded.words) else {
         return Ok(expanded);
     };
@@ -134,6 +136,15 @@ pub fn expand(command: MakeCommand, words: Vec<OsString>) -> Result<Expanded> {
 }
 
 impl Expanded {
+    /// Parses the words.
+    ///
+    /// # Errors
+    ///
+    /// If they are not a valid command line.
+    pub fn matches(&self, command: MakeCommand) -> Result<ArgMatches, clap::Error> {
+        endpoint::for_words(command(), &self.words).try_get_matches_from(&self.words)
+    }
+
     fn add(&mut self, arg: &Arg, values: Vec<String>) {
         let separator = self.words.iter().position(|word| word == "--");
         self.from_file.push(key_of(arg));

@@ -35,7 +35,7 @@ const LATENCY_US_MAX: u64 = 60_000_000;
 /// (coordinated omission). Ctrl-C stops sending and shows what was measured until then.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BenchArgs {
-    /// The echo server's address; without it, one is started in this process
+    /// The echo server's address, also as --endpoint; without it, one is started in this process
     #[arg(value_name = "ADDRESS")]
     server: Option<String>,
     /// Message size in bytes

@@ -166,7 +166,7 @@ impl ListenArgs {
 /// The server that a client connects to.
 #[derive(Args, Clone, Debug)]
 struct ServerArgs {
-    /// The server's address, such as 127.0.0.1:7700
+    /// The server's address, such as 127.0.0.1:7700; also as --endpoint
     #[arg(value_name = "ADDRESS")]
     server: String,
     /// Pin the server's public key; implies version 2

@@ -41,7 +41,7 @@ const PARTS: u64 = 1_000_000;
 /// connection and the length are shown.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TraceArgs {
-    /// The server's address
+    /// The server's address; also as --endpoint
     #[arg(value_name = "ADDRESS")]
     server: String,
     #[command(flatten)]

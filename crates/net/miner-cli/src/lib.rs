@@ -153,7 +153,7 @@ impl ServerArgs {
 
 #[derive(Args, Debug)]
 struct WorkerArgs {
-    /// The server's host:port
+    /// The server's host:port; also as --endpoint
     #[arg(value_name = "ADDR")]
     server: String,
     /// Keep trying for this many seconds when the server is lost or not yet running
@@ -176,7 +176,7 @@ struct WorkerArgs {
 
 #[derive(Args, Debug)]
 struct ClientArgs {
-    /// The server's host:port
+    /// The server's host:port; also as --endpoint
     #[arg(value_name = "ADDR")]
     server: String,
     /// The message to hash with each nonce

@@ -80,8 +80,7 @@ pub async fn run(
     words.extend((file.into_iter()).flat_map(|file| [format!("--{CONFIG}").into(), file.into()]));
     words.extend(flags);
     let expanded = expand(command, words)?;
-    let all = command().try_get_matches_from(&expanded.words);
-    let all = all.map_err(|error| of_clap(&error))?;
+    let all = expanded.matches(command).map_err(|error| of_clap(&error))?;
     check(&all).await?;
     let matches = service.matches(&all).expect("the words name the service");
     let (root, mut out) = (command(), io::stdout().lock());
