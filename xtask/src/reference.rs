@@ -23,7 +23,9 @@ pub(crate) fn run(check: bool) -> Result<()> {
     let binary = sh::root().join("target/debug/kontiki");
     let mut page = String::from(
         "# Command line reference\n\nGenerated from `--help` by `cargo xtask docs`; do not edit. \
-         Every command also takes `--log-level`, `--log-json` and `--help`.\n",
+         Every command also takes `--log-level`, `--log-json` and `--help`.\n\n\
+         A `DURATION` has a unit: `500ms`, `2s`, `10m` or `1h`. Some flags also take a bare number: \
+         `--epoch`, `--epoch-ms` and `--span-ms` as milliseconds, the others as seconds.\n",
     );
     for (command, help) in help_texts(&binary)? {
         if command == " serve" {

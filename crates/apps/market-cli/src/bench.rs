@@ -79,7 +79,7 @@ enum Load {
         #[arg(default_value_t = 500)]
         count: u64,
         /// Duration of the run
-        #[arg(long, default_value_t = 30.0, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+        #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
         seconds: f64,
     },
 }
@@ -87,7 +87,7 @@ enum Load {
 #[derive(Args, Debug)]
 struct PaceArgs {
     /// Duration of the run
-    #[arg(long, default_value_t = 10.0, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     seconds: f64,
     /// Requests per second; unlimited by default
     #[arg(long, value_name = "N")]

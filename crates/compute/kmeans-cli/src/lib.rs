@@ -119,11 +119,11 @@ struct RunArgs {
     /// Threads per mapper [default: CPUs divided by mappers; 1 with --on].
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// Replace a worker that does not respond for this many seconds.
-    #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = stdx::duration::whole_seconds)]
+    /// Replace a worker that does not respond for this long.
+    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = stdx::duration::whole_seconds)]
     worker_timeout: u64,
-    /// With --on: fail after this many seconds without any worker.
-    #[arg(long, default_value_t = launch::QUEUE_SECONDS, value_name = "SECONDS", value_parser = cli_base::span::seconds)]
+    /// With --on: fail after this long without any worker.
+    #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = cli_base::span::seconds)]
     no_worker_timeout: u32,
     #[command(flatten)]
     hooks: Hooks,

@@ -27,8 +27,8 @@ pub(crate) struct ClientArgs {
         value_name = "ADDR,.."
     )]
     pub(crate) endpoint: Vec<String>,
-    /// Give up after this many seconds; until then, requests are retried where that is safe
-    #[arg(long, default_value_t = 10.0, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    /// Give up after this long; until then, requests are retried where that is safe
+    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     pub(crate) timeout: f64,
     /// The user, if the cluster has users; the password is in `KONTIKI_PASSWORD`, or prompted for
     #[arg(long, env = "KONTIKI_USER", value_name = "NAME")]

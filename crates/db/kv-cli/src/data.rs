@@ -73,8 +73,8 @@ pub(crate) struct PutArgs {
     /// The value; `-` reads it from standard input
     #[arg(allow_hyphen_values = true)]
     value: String,
-    /// Expire the key after this many seconds
-    #[arg(long, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    /// Expire the key after this long
+    #[arg(long, value_name = "DURATION", value_parser = stdx::duration::seconds)]
     expire: Option<f64>,
     #[command(flatten)]
     client: WriterArgs,

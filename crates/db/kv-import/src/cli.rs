@@ -66,7 +66,7 @@ pub struct ImportArgs {
     #[arg(long, value_name = "DIR")]
     spool_dir: Option<PathBuf>,
     /// Give up when the source or the cluster has been unavailable for this long
-    #[arg(long, default_value = "60", value_name = "SECONDS", value_parser = timeout)]
+    #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = timeout)]
     timeout: Duration,
     /// The cluster's user; the password is in `KONTIKI_PASSWORD`, or is prompted for
     #[arg(long, env = "KONTIKI_USER", value_name = "NAME")]

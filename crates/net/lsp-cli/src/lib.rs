@@ -99,8 +99,8 @@ struct ProtocolArgs {
     /// Use the original course's timing: a window of one, retransmission only at epoch boundaries
     #[arg(long)]
     original: bool,
-    /// Epoch length in milliseconds: the heartbeat interval
-    #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = stdx::duration::millis)]
+    /// Epoch length: the heartbeat interval
+    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = stdx::duration::millis)]
     epoch: u64,
     /// Silent epochs after which the peer is considered lost
     #[arg(long, default_value_t = 5, value_name = "N")]

@@ -34,11 +34,8 @@ use tracing::Level;
 
 use self::monitoring::WorkerPages;
 
-/// The default reconnect timeout of a client whose job has a key.
+/// The reconnect timeout of `miner block` if its job has a key.
 const RECONNECT: Duration = Duration::from_mins(1);
-
-/// The default reconnect timeout of a worker: long enough to outlast server maintenance.
-const WORKER_RECONNECT: Duration = Duration::from_mins(10);
 
 /// The store key of the server's private key.
 const IDENTITY: &[u8] = b"miner/identity";
@@ -94,8 +91,8 @@ enum MinerCommand {
 /// Heartbeats and failure detection.
 #[derive(Args, Clone, Debug)]
 struct LspArgs {
-    /// Heartbeat interval in milliseconds
-    #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = stdx::duration::millis)]
+    /// Heartbeat interval
+    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = stdx::duration::millis)]
     epoch_ms: u64,
     /// Missed heartbeats after which a peer is considered lost
     #[arg(long, default_value_t = 5, value_name = "COUNT")]
@@ -156,8 +153,8 @@ struct WorkerArgs {
     /// The server's host:port; also as --endpoint
     #[arg(value_name = "ADDR")]
     server: String,
-    /// Keep trying for this many seconds when the server is lost or not yet running
-    #[arg(long, default_value_t = WORKER_RECONNECT.as_secs_f64(), value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    /// Keep trying for this long when the server is lost or not yet running
+    #[arg(long, default_value = "10m", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     reconnect: f64,
     /// Hashing threads [default: one per CPU]
     #[arg(long)]
@@ -189,8 +186,8 @@ struct ClientArgs {
     /// A name under which the job survives a lost connection and a restart of the server
     #[arg(long, value_name = "NAME", value_parser = job_key)]
     job_key: Option<String>,
-    /// With --job-key: keep reconnecting for this many seconds
-    #[arg(long, default_value_t = RECONNECT.as_secs_f64(), value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    /// With --job-key: keep reconnecting for this long
+    #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     reconnect: f64,
     #[command(flatten)]
     lsp: LspArgs,
@@ -198,8 +195,8 @@ struct ClientArgs {
 
 #[derive(Args, Debug)]
 struct SpeedArgs {
-    /// Milliseconds to measure each kernel
-    #[arg(long, default_value_t = 500, value_name = "MS", value_parser = stdx::duration::millis)]
+    /// How long to measure each kernel
+    #[arg(long, default_value = "500ms", value_name = "DURATION", value_parser = stdx::duration::millis)]
     span_ms: u64,
 }
 
@@ -254,7 +251,7 @@ fn reconnect_for(seconds: f64) -> Result<Duration> {
     Duration::try_from_secs_f64(seconds).with_context(|| {
         Hint::new(
             format!("--reconnect {seconds}"),
-            "pass a number of seconds, such as 60",
+            "pass a duration, such as 60s",
         )
     })
 }

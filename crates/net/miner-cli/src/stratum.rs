@@ -40,8 +40,8 @@ pub(super) struct StratumArgs {
     /// A shell command that prints a `getblocktemplate` reply
     #[arg(long, value_name = "COMMAND", requires = "stratum", help_heading = HEADING)]
     template_command: Option<String>,
-    /// Read the template again after this many seconds
-    #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = cli_base::span::positive_seconds, help_heading = HEADING)]
+    /// Read the template again after this long
+    #[arg(long, default_value = "5s", value_name = "DURATION", value_parser = cli_base::span::positive_seconds, help_heading = HEADING)]
     template_interval: u32,
     /// Recipient of the rewards: a Bitcoin address, or a complete output script in hex
     #[arg(long, value_name = "ADDRESS", value_parser = script, requires = "stratum", help_heading = HEADING)]

@@ -99,16 +99,16 @@ struct LimitArgs {
     #[arg(long)]
     no_backups: bool,
     /// Consider a worker lost after this long without a heartbeat
-    #[arg(long, default_value_t = 10.0, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     lease: f64,
     /// Fail an attempt after this long without progress
-    #[arg(long, default_value_t = 600.0, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    #[arg(long, default_value = "10m", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     task_timeout: f64,
-    /// Fail the job after this long without any worker [default: 60, or 3600 with --on]
-    #[arg(long, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    /// Fail the job after this long without any worker [default: 60s, or 1h with --on]
+    #[arg(long, value_name = "DURATION", value_parser = stdx::duration::seconds)]
     no_worker_timeout: Option<f64>,
     /// Fail the job if it runs longer than this
-    #[arg(long, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = stdx::duration::seconds)]
     deadline: Option<f64>,
 }
 

@@ -66,7 +66,7 @@ pub(crate) struct WorkerArgs {
     #[arg(long)]
     name: Option<String>,
     /// Exit after this long without a coordinator
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = stdx::duration::whole_seconds)]
+    #[arg(long, visible_alias = "reconnect", default_value = "60s", value_name = "DURATION", value_parser = stdx::duration::whole_seconds)]
     patience: u64,
     /// Listen address for metrics and health checks [default: off]
     #[arg(long, value_name = "ADDR")]
