@@ -56,7 +56,10 @@ pub(super) async fn run(args: PlayArgs) -> Result<ExitCode> {
     let (said, news) = mpsc::channel(LINES_MAX);
     tokio::spawn(wire::converse(target, socket, to_send, said));
     if args.plain || !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        lines::play(typed, news).await?;
+        if !lines::play(typed, news).await? {
+            eprintln!("the session ended without a sign-in");
+            return Ok(ExitCode::from(1));
+        }
     } else {
         screen::play(typed, news).await?;
     }

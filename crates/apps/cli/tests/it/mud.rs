@@ -162,6 +162,23 @@ fn input_that_ends_at_a_password_prompt_changes_no_password() {
 }
 
 #[test]
+fn a_script_with_a_wrong_password_exits_with_1() {
+    let dir = tempfile::tempdir().unwrap();
+    let game = Game::start(dir.path(), &[]);
+    for (lines, code) in [
+        ("ann\nyes\nsecret1\nsecret1\nno\nquit\n", 0),
+        ("ann\nwrong\nlook\n", 1),
+    ] {
+        let mut ann = Player::start(&["--endpoint", &game.web]);
+        ann.input.write_all(lines.as_bytes()).unwrap();
+        drop(ann.input);
+        let mut seen = String::new();
+        ann.output.read_to_string(&mut seen).unwrap();
+        assert_eq!(ann.child.0.wait().unwrap().code(), Some(code), "{seen}");
+    }
+}
+
+#[test]
 fn browsers_and_telnet_clients_can_encrypt() {
     let dir = tempfile::tempdir().unwrap();
     let ca = format!("--ca={}", dir.path().join("ca").display());

@@ -17,10 +17,11 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// The server ignores this while the player is at work.
 const QUIT_IF_IDLE: &str = "quit idle";
 
+/// Returns false if the session ended between a password prompt and a successful sign-in.
 pub(super) async fn play(
     typed: mpsc::Sender<String>,
     mut news: mpsc::Receiver<News>,
-) -> Result<()> {
+) -> Result<bool> {
     let (end, mut ended) = mpsc::channel::<()>(1);
     let lines = typed.clone();
     std::thread::Builder::new()
@@ -30,6 +31,7 @@ pub(super) async fn play(
     // The idle deadline, set at the end of input.
     let mut silent_at = None;
     let (mut is_playing, mut was_late) = (false, false);
+    let (mut was_asked, mut has_played) = (false, false);
     loop {
         let due = silent_at.unwrap_or_else(|| Instant::now() + SILENCE);
         let heard = tokio::select! {
@@ -46,12 +48,12 @@ pub(super) async fn play(
                     false => core::mem::replace(&mut was_late, true),
                 };
                 if is_over {
-                    return Ok(());
+                    break;
                 }
                 silent_at = Some(Instant::now() + SILENCE);
                 continue;
             }
-            _ = tokio::signal::ctrl_c() => return Ok(()),
+            _ = tokio::signal::ctrl_c() => return Ok(true),
         };
         silent_at = silent_at.map(|_| Instant::now() + SILENCE);
         match heard {
@@ -60,17 +62,21 @@ pub(super) async fn play(
                 println!("{text}");
             }
             Some(News::Prompt(prompt)) if prompt != "> " => println!("{}", prompt.trim_end()),
-            Some(News::Secret(on)) => terminal.hide(on)?,
-            Some(News::Vitals(_)) => is_playing = true,
+            Some(News::Secret(on)) => {
+                was_asked |= on;
+                terminal.hide(on)?;
+            }
+            Some(News::Vitals(_)) => (is_playing, has_played) = (true, true),
             Some(News::Connected(false)) => {
                 is_playing = false;
                 println!("The connection is lost. Trying again.");
             }
-            Some(News::End(_)) | None => return Ok(()),
+            Some(News::End(_)) | None => break,
             Some(_) => {}
         }
         io::stdout().flush()?;
     }
+    Ok(has_played || !was_asked)
 }
 
 async fn ask_to_leave(typed: &mpsc::Sender<String>) -> Result<(), SendError<String>> {
