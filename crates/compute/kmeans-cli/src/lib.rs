@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::{Args, Subcommand};
+use cli_base::counted::counted;
 use cli_base::error::Hint;
 use cli_base::process::runtime;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -437,8 +438,8 @@ fn report(outcome: &Outcome, options: &Options, output: &Path, files: &[PathBuf]
         "stopped after"
     };
     text.push_str(&format!(
-        "{ended} {} iterations, inertia {}\n{:.1} ms in all iterations\n",
-        outcome.iterations.len(),
+        "{ended} {}, inertia {}\n{:.1} ms in all iterations\n",
+        counted(outcome.iterations.len() as u64, "iteration"),
         outcome.inertia,
         outcome.iterating.as_secs_f64() * 1e3
     ));

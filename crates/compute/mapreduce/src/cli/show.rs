@@ -144,17 +144,22 @@ pub(crate) async fn logs(args: LogsArgs) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn counted(count: u64, noun: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
 pub(crate) fn verify(args: &VerifyArgs) -> Result<ExitCode, Error> {
     let found = verify::verify(&args.output)?;
     say!("{} matches the receipt of job {}:", args.output, found.job);
     say!(
         "  {} records in; {} records in {} shuffle transfers, all checksums match; {} records out \
-         in {} files",
+         in {}",
         HumanCount(found.verdict.input.records),
         HumanCount(found.verdict.shuffled.records),
         HumanCount(found.verdict.edges),
         HumanCount(found.verdict.output.records),
-        found.files
+        counted(found.files as u64, "file")
     );
     say!(
         "  {} tasks were rerun with identical output",
@@ -213,16 +218,17 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
         line(
             "input",
             &verdict.input,
-            format!(", {} maps", receipt.plan.maps),
+            format!(", {}", counted(receipt.plan.maps.into(), "map")),
         );
         line("shuffled", &verdict.shuffled, String::new());
-        let reduces = format!(", {} files in {output}", receipt.plan.reduces);
+        let files = counted(receipt.plan.reduces.into(), "file");
+        let reduces = format!(", {files} in {output}");
         line("output", &verdict.output, reduces);
         say!(
-            "  {} attempts failed, {} records skipped, {} tasks audited",
-            receipt.failures,
-            receipt.skipped,
-            verdict.audits
+            "  {} failed, {} skipped, {} audited",
+            counted(receipt.failures, "attempt"),
+            counted(receipt.skipped, "record"),
+            counted(verdict.audits, "task")
         );
     }
     for (name, value) in &receipt.counters {

@@ -112,7 +112,7 @@ fn bad_records_are_skipped_and_counted() {
     failed(&lab.run("words", &poison));
     let skip = [&poison[..], &["--skip-bad-records", "1", "--overwrite"]].concat();
     let summary = succeeded(&lab.run("words", &skip));
-    assert!(summary.contains("1 records skipped"), "{summary}");
+    assert!(summary.contains("1 record skipped"), "{summary}");
     let expected: Vec<String> = lab.expected_words();
     let expected: Vec<String> = expected
         .into_iter()
