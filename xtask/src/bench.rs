@@ -120,6 +120,9 @@ pub(crate) struct BenchArgs {
     /// Of `kmeans`: only the measurements whose name contains one of these. Needs `--dry`.
     #[arg(long, value_delimiter = ',', requires = "dry")]
     shapes: Vec<String>,
+    /// Set by `all`: the measurements that it needs.
+    #[arg(skip)]
+    headlines: Vec<String>,
     /// Of `lsp`: only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     part: Vec<lsp::Part>,

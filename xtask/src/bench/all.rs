@@ -7,7 +7,7 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::bench::report::{Row, number};
+use crate::bench::report::{Row, STEAL_AT_START, number};
 use crate::bench::summary::{self, Headline};
 use crate::bench::{
     Bench, BenchArgs, actors, cores, geo_store, kmeans, kv, lsp, mapreduce, market, miner, queues,
@@ -49,11 +49,19 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
     for (bench, measure) in benches {
         let headlines = headlines.iter().filter(|it| it.bench == bench);
         eprintln!("benchmark {bench:?}");
-        checks.extend(check_all(headlines, !args.update, || measure(args)));
+        checks.extend(check_all(headlines, !args.update, |headlines| {
+            measure(&BenchArgs {
+                headlines,
+                ..args.clone()
+            })
+        }));
     }
     println!("| Measurement | Kontiki | Peer | | Ratio | Committed | Change | |");
     println!("| --- | ---: | ---: | --- | ---: | ---: | ---: | --- |");
     checks.iter().for_each(|it| println!("{}", it.markdown()));
+    if let Some(steal) = STEAL_AT_START.get().and_then(|it| it.percent_since().ok()) {
+        println!("CPU steal: {steal:.1} %");
+    }
     if args.update {
         let measured = checks
             .iter()
@@ -115,15 +123,17 @@ fn measure_of(bench: Bench) -> Option<Measure> {
 
 /// Checks the ratios of one benchmark. With `confirms`, a drop counts only if it is seen twice.
 fn check_all<'h>(
-    headlines: impl Iterator<Item = &'h Headline>,
+    headlines: impl Iterator<Item = &'h Headline> + Clone,
     confirms: bool,
-    mut measure: impl FnMut() -> Result<Vec<Row>>,
+    mut measure: impl FnMut(Vec<String>) -> Result<Vec<Row>>,
 ) -> Vec<Check<'h>> {
-    let rows = measure();
+    let rows = measure(headlines.clone().map(|it| it.what.clone()).collect());
     let mut checks: Vec<_> = headlines.map(|it| Check::new(it, &rows)).collect();
     if confirms && checks.iter().any(Check::has_dropped) {
         eprintln!("a ratio has dropped; measuring again");
-        let rows = measure().inspect_err(|error| eprintln!("warning: {error:#}"));
+        let dropped = checks.iter().filter(|it| it.has_dropped());
+        let rows = measure(dropped.map(|it| it.headline.what.clone()).collect());
+        let rows = rows.inspect_err(|error| eprintln!("warning: {error:#}"));
         for check in checks.iter_mut().filter(|it| it.has_dropped()) {
             let again = Check::new(check.headline, &rows);
             if again.ratio() > check.ratio() {
@@ -204,7 +214,7 @@ mod tests {
 
     fn failures(runs: &[(f64, Option<f64>)]) -> Vec<String> {
         let (headlines, mut runs) = (summary::parse(DOCUMENT).unwrap(), runs.iter());
-        let checks = check_all(headlines.iter(), true, || {
+        let checks = check_all(headlines.iter(), true, |_| {
             let (ours, theirs) = runs.next().ok_or_else(|| anyhow!("no etcdctl"))?;
             Ok(vec![Row::at_least(
                 "SET",

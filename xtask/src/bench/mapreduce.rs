@@ -84,6 +84,12 @@ impl<'a> Bench<'a> {
         self.args.parts.is_empty() || self.args.parts.contains(&part)
     }
 
+    /// Whether a measurement whose name begins like this is needed.
+    fn needs(&self, name: &str) -> bool {
+        let headlines = &self.args.headlines;
+        headlines.is_empty() || headlines.iter().any(|it| it.starts_with(name))
+    }
+
     /// A place for one run's output, a file or a directory, where nothing is.
     pub(crate) fn fresh(&self, name: &str) -> Result<PathBuf> {
         let output = self.dir.join(name);
@@ -168,13 +174,14 @@ const SECTIONS: [Section; 6] = [
 /// The rows of the summary.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let bench = Bench::new(args, &["Polars", "Spark"])?;
-    let parts = [
-        words::rows,
-        sort::rows,
-        tables::groupby_rows,
-        tables::join_rows,
+    let parts: [(&str, Measure); 4] = [
+        ("word count", words::rows),
+        ("total-order sort", sort::rows),
+        ("groupby", tables::groupby_rows),
+        ("join", tables::join_rows),
     ];
-    let rows: Result<Vec<Vec<Row>>> = parts.iter().map(|rows| rows(&bench)).collect();
+    let needed = parts.iter().filter(|(name, _)| bench.needs(name));
+    let rows: Result<Vec<Vec<Row>>> = needed.map(|(_, rows)| rows(&bench)).collect();
     Ok(rows?.concat())
 }
 
@@ -260,6 +267,8 @@ pub(crate) fn rounds(
             if round > 0 && system.pace == Pace::Once {
                 continue;
             }
+            // Otherwise this system would wait for the disk to write the output of the last one.
+            rustix::fs::sync();
             let took = (system.run)().with_context(|| format!("{what}, {}", system.name))?;
             eprintln!("  {what}, {}: {took:.3} s", system.name);
             seconds.push(took);

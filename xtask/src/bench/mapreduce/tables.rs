@@ -162,6 +162,9 @@ fn rows(bench: &Bench<'_>, queries: &[Query]) -> Result<Vec<Row>> {
         for (format, aim) in [("CSV", 1.0), ("Parquet", 0.5)] {
             let tables = [&sales, &customers].map(|it| it.with_extension(format.to_lowercase()));
             let what = format!("{}, {format}", query.name);
+            if !bench.needs(&what) {
+                continue;
+            }
             let medians = measure(bench, &what, query, &tables, &python)?;
             let aims = [("DuckDB", aim), ("Spark", 5.0)];
             let found = rate_rows(&what, bytes, &medians, &aims).into_iter();
