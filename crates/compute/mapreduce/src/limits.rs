@@ -81,3 +81,6 @@ pub const HISTORY_EVERY: Duration = Duration::from_secs(5);
 pub const LAST_WORDS: Duration = Duration::from_secs(30);
 /// The timeout for opening an embedded store.
 pub const STORE_OPENS: Duration = Duration::from_secs(30);
+
+/// How long an exiting worker waits for its cancelled attempts. Its parent kills it after 2 s.
+pub(crate) const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -69,14 +69,16 @@ pub struct WorkerConfig {
 ///
 /// When it can't listen, or finds no coordinator for too long.
 pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Result<(), Error> {
-    run_with_http(config, None, leave).await
+    run_with_http(config, None, leave, std::future::pending()).await
 }
 
-/// As [`run`], with metrics and health checks on a port.
+/// As [`run`], with metrics and health checks on a port. On `abort` it stops without draining, and
+/// leaves its files to its parent.
 pub(crate) async fn run_with_http(
     config: WorkerConfig,
     port: Option<Port>,
     leave: impl Future<Output = ()>,
+    abort: impl Future<Output = ()>,
 ) -> Result<(), Error> {
     let arrivals = config.door.open(&config.listen.to_string())?;
     let address = ShuffleAddress::find(&config, arrivals.local_addr()).await;
@@ -99,9 +101,13 @@ pub(crate) async fn run_with_http(
             .add_service(service)
             .serve_with_incoming(arrivals),
     );
-    let result = attend(&mut worker, leave).await;
+    let result = tokio::select! {
+        result = attend(&mut worker, leave) => Some(result),
+        () = abort => None,
+    };
     server.abort();
-    worker.stop_all();
+    worker.stop_all().await;
+    let Some(result) = result else { return Ok(()) };
     if let Err(error) = std::fs::remove_dir_all(&dir) {
         tracing::warn!(%error, dir = %dir.display(), "cannot remove the worker's files");
     }

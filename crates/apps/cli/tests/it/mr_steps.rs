@@ -1,6 +1,8 @@
 //! MapReduce jobs beyond one map and reduce: chains, Parquet output, secondary sort, reused
 //! mappers, and jobs that run side by side.
 
+use rustix::process::{Pid, Signal, test_kill_process};
+
 use crate::cluster::wait_until;
 use crate::workdir::Workdir;
 
@@ -23,6 +25,23 @@ fn each_step_reads_the_one_before() {
         "exit code 1",
     );
     assert_eq!(work.read("out/mr-out-0"), "A\t3\nB\t2\n");
+}
+
+#[test]
+fn an_interrupted_job_leaves_no_program_running() {
+    let work = Workdir::new();
+    work.write("in.txt", "a\n");
+    work.write(
+        "map.sh",
+        "echo $$ >\"$1.part\"; mv \"$1.part\" \"$1\"; exec sleep 600\n",
+    );
+    let map = "--map 'sh $HERE/map.sh $HERE/pid' --reduces 0";
+    let mut job = work.start(&format!("mr run -i in.txt -o out -w 1 {map}"), "log");
+    wait_until("the mapper runs", || work.path("pid").exists());
+    let mapper = Pid::from_raw(work.read("pid").trim().parse().unwrap()).unwrap();
+    job.signal(Signal::INT);
+    job.wait();
+    wait_until("it has ended", || test_kill_process(mapper).is_err());
 }
 
 #[cfg(feature = "parquet")]

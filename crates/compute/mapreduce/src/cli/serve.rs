@@ -169,11 +169,8 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     if let Some(port) = &port {
         say!("Metrics are at {}metrics", port.url());
     }
-    tokio::select! {
-        result = worker::run_with_http(config, port, leave) => result?,
-        // Without the parent, no job needs the map outputs.
-        () = parent_gone(args.as_child) => {}
-    }
+    // Without the parent, no job needs the map outputs.
+    worker::run_with_http(config, port, leave, parent_gone(args.as_child)).await?;
     Ok(ExitCode::from(if args.scheduled {
         launch::PREEMPTED_EXIT_CODE
     } else {

@@ -581,10 +581,20 @@ impl Worker {
         remove_dir(&self.dir.join(job));
     }
 
-    /// Cancels all attempts before the process exits.
-    pub(crate) fn stop_all(&self) {
+    /// Cancels all attempts, and waits for them to kill their programs before the process exits.
+    pub(crate) async fn stop_all(mut self) {
         for running in self.running.values() {
             running.cancel.cancel();
+        }
+        let (_, mut news) = core::mem::replace(&mut self.news, mpsc::channel(1));
+        drop(self);
+        // Every attempt holds a sender until it has ended.
+        let ended = async { while news.recv().await.is_some() {} };
+        if tokio::time::timeout(limits::CANCEL_TIMEOUT, ended)
+            .await
+            .is_err()
+        {
+            tracing::debug!("exiting although an attempt has not stopped");
         }
     }
 }
