@@ -27,7 +27,6 @@ from sklearn.base import (
     TransformerMixin,
 )
 from sklearn.exceptions import ConvergenceWarning
-from sklearn.preprocessing import normalize
 from sklearn.utils import Tags, assert_all_finite, check_array, check_random_state
 from sklearn.utils._param_validation import Interval, StrOptions
 from sklearn.utils.validation import check_is_fitted, validate_data
@@ -166,7 +165,12 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
     def _validate(self, X: ArrayLike) -> Floats:
         check_is_fitted(self, "cluster_centers_")
         points: Floats = validate_data(self, X, dtype=[np.float64, np.float32], reset=False)
-        return normalize(points) if self.metric == "cosine" else points
+        if self.metric != "cosine":
+            return points
+        # scikit-learn's `normalize` skips short vectors.
+        norms = np.sqrt(np.einsum("ij,ij->i", points, points, dtype=np.float64))
+        unit: Floats = (points / np.where(norms > 0, norms, 1)[:, None]).astype(points.dtype)
+        return unit
 
     def _nearest(self, points: Floats) -> Iterator[tuple[Floats, NDArray[np.int32]]]:
         # Centering keeps the digits of data that is far from the origin.

@@ -15,6 +15,7 @@ from typing import Any, Literal
 import cloudpickle
 
 from ._program import KontikiError, program
+from ._task import hashable
 
 Location = str | os.PathLike[str]
 Mapper = Callable[..., Iterable[Any] | None]
@@ -32,7 +33,7 @@ class Result:
     def __init__(self, location: Location) -> None:
         self.location = os.fspath(location)
         if "://" not in self.location:
-            self.location = os.path.abspath(self.location)
+            self.location = os.path.abspath(os.path.expanduser(self.location))
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
 
     def __repr__(self) -> str:
@@ -47,7 +48,7 @@ class Result:
     def items(self) -> Iterator[tuple[Any, Any]]:
         """Yields each pair. JSON has no tuples, so lists in keys become tuples again."""
         for row in self.rows():
-            yield _hashable(row["key"]), row["value"]
+            yield hashable(row["key"]), row["value"]
 
     def _metadata(self, name: str) -> Any:
         if "://" in self.location:
@@ -65,7 +66,7 @@ def mapreduce(
     sort_by: Callable[[Any], Any] | None = None,
     rows: bool | None = None,
     with_path: bool = False,
-    files: Sequence[Location] = (),
+    files: Location | Sequence[Location] = (),
     workers: int | None = None,
     reduces: int | None = None,
     overwrite: bool = False,
@@ -110,8 +111,10 @@ def mapreduce(
     if on and output is None:
         raise ValueError("on= needs an output that the workers can reach")
     inputs = [input] if isinstance(input, str | os.PathLike | Result) else list(input)
+    shipped = [files] if isinstance(files, str | os.PathLike) else files
+    is_chained = any(isinstance(one, Result) for one in inputs)
     if rows is None:
-        rows = any(isinstance(one, Result) for one in inputs)
+        rows = is_chained
     if output is None:
         temporary = tempfile.TemporaryDirectory(prefix="kontiki-")
         result = Result(Path(temporary.name, "output"))
@@ -123,14 +126,16 @@ def mapreduce(
         "functions": cloudpickle.dumps((mapper, reducer, combiner, sort_by)),
         "version": sys.version_info[:2],
         "path": [os.path.abspath(entry) for entry in sys.path],
+        "same_python": python == sys.executable,
         "rows": rows,
+        "chained": is_chained,
         "with_path": with_path,
     }
     task = shlex.join([python, _TASK, _JOB])
     arguments = [f"--map={task} map", f"--reduce={task} reduce" if reducer else "--reduces=0"]
-    arguments += [
-        f"--input={one.location if isinstance(one, Result) else os.fspath(one)}" for one in inputs
-    ]
+    for one in inputs:
+        location = one.location if isinstance(one, Result) else os.path.expanduser(one)
+        arguments.append(f"--input={location}")
     for flag, value in [
         ("--output", result.location),
         ("--name", getattr(mapper, "__name__", "python")),
@@ -141,7 +146,7 @@ def mapreduce(
         ("--workers", workers),
         ("--reduces", reduces),
         ("--on", on),
-        *(("--file", os.fspath(file)) for file in files),
+        *(("--file", os.path.expanduser(file)) for file in shipped),
     ]:
         if value is not None:
             arguments.append(f"{flag}={value}")
@@ -183,9 +188,6 @@ def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:
         if not keeps_output and lines and lines[-1].startswith(_DETAILS):
             # The files that it names are removed with the temporary directory.
             lines[-1] = "hint: pass output= to keep the job's history and logs"
-        message = "".join(lines).strip().removeprefix("error: ")
+        start = next((at for at, line in enumerate(lines) if line.startswith("error: ")), 0)
+        message = "".join(lines[start:]).strip().removeprefix("error: ")
         raise KontikiError(message or f"kontiki ended with status {process.returncode}")
-
-
-def _hashable(key: Any) -> Any:
-    return tuple(map(_hashable, key)) if isinstance(key, list) else key

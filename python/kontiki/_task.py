@@ -17,6 +17,8 @@ import pickle
 import re
 import struct
 import sys
+import threading
+import time
 from binascii import a2b_base64, b2a_base64
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -24,7 +26,7 @@ from decimal import Decimal
 from fractions import Fraction
 from functools import partial
 from json.encoder import encode_basestring
-from operator import itemgetter
+from operator import itemgetter, length_hint
 from types import GeneratorType
 from typing import Any, BinaryIO
 
@@ -39,8 +41,11 @@ BUFFERED_VALUES_MAX = 500_000
 LISTED_RECORDS = 128
 # The first records of a task, whose pairs are checked. Checking all would slow the mapper down.
 CHECKED_RECORDS = 100
-# A longer list of keys is written as several lines.
+# A longer list of keys or values is written as several lines.
 LIST_BYTES_MAX = 1 << 20
+VALUES_BYTES_MAX = 32 << 20
+# The engine sees progress only when input is read, so a slower task reports it every second.
+SLOW_RECORDS_PER_SECOND = 10_000
 
 _CONTROL = re.compile(rb"[\x00-\x0b]")
 _CONTROL_BYTES = bytes(range(0x0C))
@@ -176,6 +181,11 @@ def _pack(key: Any, values: list[Any]) -> bytes:
         return b2a_base64(cloudpickle.dumps((key, values)))
 
 
+def hashable(key: Any) -> Any:
+    """JSON has no tuples, so lists in keys become tuples again."""
+    return tuple(map(hashable, key)) if isinstance(key, list) else key
+
+
 class Task:
     """A job's functions, and the pairs that a mapper has not written yet."""
 
@@ -184,7 +194,10 @@ class Task:
         if job["with_path"]:
             self.mapper = partial(self.mapper, os.environ.get("mapreduce_map_input_file"))  # noqa: SIM112
         self.has_rows: bool = job["rows"]
+        self.is_chained: bool = job.get("chained", False)
         self.out = out
+        # The records or keys that were read, and those among them that have not been started.
+        self.read: tuple[int, Iterator[Any]] = (0, iter(()))
         self.groups: defaultdict[Any, list[Any]] = defaultdict(list)
         self.is_counting = self.sort_by is None
 
@@ -193,10 +206,13 @@ class Task:
         for number, batch in enumerate(batches, 1):
             if self.has_rows:
                 records = json.loads(b"[%b]" % batch[:-1].replace(b"\n", b","))
+                for row in records if self.is_chained else ():
+                    if "key" in row and "value" in row:
+                        row["key"] = hashable(row["key"])
             else:
                 records = batch.decode(errors="replace").split("\n")[:-1]
             if self.reducer is None:
-                for record in records:
+                for record in self.track(records):
                     _write_rows(_yielded(self.mapper(record), "mapper"), self.out)
                 continue
             if number == 1:
@@ -208,6 +224,22 @@ class Task:
         self.combine(2)
         self.flush()
 
+    def track(self, records: list[Any]) -> Iterator[Any]:
+        """Lets `report` see the position in the records, at no cost per record."""
+        self.read = (self.read[0] + len(records), iter(records))
+        return self.read[1]
+
+    def report(self) -> None:
+        """Runs on a thread. A function that hangs is not reported, so its task still times out."""
+        before = 0
+        while True:
+            time.sleep(1)
+            read, rest = self.read
+            started = read - length_hint(rest)
+            if 0 < started - before < SLOW_RECORDS_PER_SECOND:
+                os.write(2, b"reporter:status:call %d\n" % started)
+            before = started
+
     def checked_pairs(self, record: Any) -> Iterator[Any]:
         """Catches a dict or a string of length 2, which would otherwise be unpacked as a pair."""
         for pair in _yielded(self.mapper(record), "mapper"):
@@ -216,7 +248,10 @@ class Task:
             yield pair
 
     def add(self, mapper: Callable[[Any], Any], records: list[Any]) -> None:
-        self.collect(mapper, self.count(mapper, records) if self.is_counting else records)
+        rest = self.track(records)
+        if self.is_counting:
+            self.count(mapper, rest)
+        self.collect(mapper, rest)
 
     def shrink(self) -> None:
         if self.combiner is not None:
@@ -226,10 +261,10 @@ class Task:
                     return
         self.flush()
 
-    def count(self, mapper: Callable[[Any], Any], records: list[Any]) -> list[Any]:
-        """Lists keys up to the first pair that cannot be counted. Returns the unmapped records."""
-        rest, checked, one, text = iter(records), None, 1, str
-        for _ in range(0, len(records), LISTED_RECORDS):
+    def count(self, mapper: Callable[[Any], Any], rest: Iterator[Any]) -> None:
+        """Lists keys, and leaves the records after the first pair that cannot be counted."""
+        checked, one, text = None, 1, str
+        while length_hint(rest):
             keys: list[str] = []
             for record in itertools.islice(rest, LISTED_RECORDS):
                 # Within `map`, a StopIteration from the mapper would end this loop unnoticed.
@@ -248,10 +283,9 @@ class Task:
                         self.is_counting = False
                         for other, more in itertools.chain([(key, value)], pairs):
                             self.groups[other].append(more)
-                        return list(rest)
+                        return
                     keys.append(key)
             self.write_keys(keys)
-        return []
 
     def write_keys(self, keys: list[str]) -> None:
         line = _orders(keys)
@@ -261,7 +295,7 @@ class Task:
         elif keys:
             self.out.write(b"\t%b\n" % line)
 
-    def collect(self, mapper: Callable[[Any], Any], records: list[Any]) -> None:
+    def collect(self, mapper: Callable[[Any], Any], records: Iterator[Any]) -> None:
         groups, checked = self.groups, None
         for record in records:
             result = mapper(record)
@@ -293,12 +327,22 @@ class Task:
         for key, values in self.groups.items():
             if self.sort_by is None:
                 if values:
-                    write(b"%b\t%b" % (order(key), _pack(key, values)))
+                    self.write_values(key, values)
                 continue
             prefix = order(key)
             for value in values:
                 write(b"%b\t%b\t%b" % (prefix, order(self.sort_by(value)), _pack(key, [value])))
         self.groups.clear()
+
+    def write_values(self, key: Any, values: list[Any]) -> None:
+        packed = _pack(key, values)
+        if len(packed) <= VALUES_BYTES_MAX or len(values) == 1:
+            self.out.write(b"%b\t%b" % (order(key), packed))
+            return
+        step = max(1, len(values) * VALUES_BYTES_MAX // len(packed) // 2)
+        del packed
+        for start in range(0, len(values), step):
+            self.write_values(key, values[start : start + step])
 
     def unpack(self, fields: list[bytes]) -> Any:
         """The key and the values in one line of a reducer's input."""
@@ -317,7 +361,9 @@ class Task:
 
     def reduce(self, source: BinaryIO) -> None:
         fields = (line.split(b"\t") for line in source)
-        for _, lines in itertools.groupby(fields, itemgetter(0)):
+        none = self.read[1]
+        for number, (_, lines) in enumerate(itertools.groupby(fields, itemgetter(0)), 1):
+            self.read = (number, none)
             batches = map(self.unpack, lines)
             key, first = next(batches)
             rest = itertools.chain.from_iterable(map(itemgetter(1), batches))
@@ -331,7 +377,9 @@ def main() -> None:
         job = pickle.load(file)
     if job["version"] != sys.version_info[:2]:
         sys.exit(f"the job needs Python {job['version']}; this worker has {sys.version_info[:2]}")
-    sys.path += [entry for entry in job["path"] if entry not in sys.path]
+    # The shipped files come first. Another interpreter than the client's prefers its own modules.
+    paths = job["path"] + sys.path[1:] if job["same_python"] else sys.path[1:] + job["path"]
+    sys.path[1:] = dict.fromkeys(paths)
     with open(os.dup(1), "wb", BATCH_BYTES) as out, open(os.dup(0), "rb", BATCH_BYTES) as source:
         # A program that a function starts, such as ssh or ffmpeg, must not consume the records.
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
@@ -340,6 +388,7 @@ def main() -> None:
         task = Task(job, out)
         # At the default of 700 new objects, the collector keeps traversing the buffered values.
         gc.set_threshold(50_000)
+        threading.Thread(target=task.report, daemon=True).start()
         try:
             (task.map if stage == "map" else task.reduce)(source)
         except SystemExit as error:

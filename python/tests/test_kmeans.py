@@ -53,6 +53,8 @@ class Results(unittest.TestCase):
         model = KMeans(2, init=[[1, 0], [0, 1]], metric="cosine").fit(points)
         assert_array_equal(model.labels_, [0, 0, 1, 1])
         assert_array_equal(model.predict([[0.001, 0.002]]), [1])
+        short = (points * 1e-10).astype(np.float32)
+        assert_allclose(model.transform(short), model.transform(points), atol=1e-5)
 
     def test_bad_values_are_named(self) -> None:
         for value, words in [(np.nan, "contains NaN"), (np.inf, "infinity"), (1e20, "too large")]:

@@ -6,7 +6,9 @@ import json
 import pickle
 import random
 import subprocess
+import sys
 import tempfile
+import time
 import unittest
 from collections import Counter
 from collections.abc import Iterator
@@ -62,6 +64,7 @@ class Tasks(unittest.TestCase):
     def test_counted_ones_reach_the_reducer_in_order_among_other_values(self) -> None:
         generator = random.Random(2)
         limits = {"BATCH_BYTES": 200, "LISTED_RECORDS": 3, "LIST_BYTES_MAX": 12}
+        limits["VALUES_BYTES_MAX"] = 44
         patch = mock.patch.dict(vars(_task), limits, BUFFERED_VALUES_MAX=20, COMBINED_VALUES_MIN=4)
         patch.start()
         self.addCleanup(patch.stop)
@@ -118,6 +121,33 @@ class Jobs(unittest.TestCase):
             lambda row: [{"twice": 2 * row["value"]}], input=first, workers=1
         )
         self.assertEqual(sum(row["twice"] for row in second.rows()), 2 * counts.total())
+
+    def test_tuple_keys_feed_a_second_job(self) -> None:
+        path = self.write("in.txt", "a\na\n")
+        first = kontiki.mapreduce(lambda line: [((line, (1, 2)), 1)], total, input=path, workers=1)
+        second = kontiki.mapreduce(
+            lambda row: [(row["key"], row["value"])], total, input=first, workers=1
+        )
+        self.assertEqual(list(second.items()), [(("a", (1, 2)), 2)])
+
+    def test_workers_import_the_module_that_the_client_would(self) -> None:
+        self.write("colorsys.py", "NAME = 'mine'")
+        path = self.write("in.txt", "colorsys\n")
+        with mock.patch.object(sys, "path", [str(self.directory), *sys.path]):
+            result = kontiki.mapreduce(
+                lambda line: [(line, __import__(line).NAME)], input=path, workers=1
+            )
+        self.assertEqual(list(result.items()), [("colorsys", "mine")])
+
+    def test_a_slow_mapper_outlasts_the_task_timeout(self) -> None:
+        def slow(line: str) -> Iterator[tuple[str, int]]:
+            time.sleep(0.2)
+            yield line, 1
+
+        path = self.write("in.txt", "a\n" * 80)
+        options = ["--task-timeout=12s", "--max-failures=1"]
+        result = kontiki.mapreduce(slow, total, input=path, workers=1, options=options)
+        self.assertEqual(list(result.items()), [("a", 80)])
 
     def test_rows_reach_the_reducer_in_secondary_order(self) -> None:
         path = self.write("events.csv", "user,at,what\n1,10,c\n2,1,x\n1,9,b\n1,-2.5,a\n")

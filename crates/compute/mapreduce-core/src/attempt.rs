@@ -51,6 +51,10 @@ impl Attempt {
     pub(crate) fn observe(&mut self, progress: &Progress, now: Instant) {
         self.known = now;
         let part = self.progress.part;
+        // As in Hadoop, a new status shows that code which buffers its input is still working.
+        if progress.status != self.progress.status {
+            self.progressed = now;
+        }
         self.progress.clone_from(progress);
         // Workers' reports are untrusted; NaN compares as false.
         if progress.part > part && progress.part <= 1.0 {

@@ -36,7 +36,7 @@ pub enum Failure {
     #[error("its worker was lost")]
     WorkerLost,
     /// It made no progress for too long.
-    #[error("it made no progress for {seconds} s")]
+    #[error("it made no progress for {seconds} s (--task-timeout)")]
     Stalled {
         /// The duration.
         seconds: u64,
