@@ -261,6 +261,7 @@ async fn serve(
     (currency, web): (Option<Currency>, Option<Web>),
     integrations: integrations::IntegrationArgs,
 ) -> Result<ExitCode> {
+    cli_base::process::allow_many_files();
     let integrations = integrations.load().await?;
     let mut signals = Signals::new()?;
     let (reach, tls) = listeners.security()?;

@@ -146,6 +146,7 @@ pub(super) async fn check_settings(args: ServeArgs) -> Result<()> {
 }
 
 pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
+    cli_base::process::allow_many_files();
     let mut signals = Signals::new()?;
     let mut restart = signal(SignalKind::user_defined2()).context("cannot watch for signals")?;
     let (as_game, world, http) = (args.as_game, args.world.clone(), args.http.clone());

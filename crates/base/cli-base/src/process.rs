@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
 
@@ -49,6 +50,16 @@ impl Signals {
         let end = Instant::now() + DUPLICATE_WINDOW;
         while timeout_at(end, self.asked()).await.is_ok() {}
         self.asked().await;
+    }
+}
+
+/// Raises a server's open-file limit to the hard limit (getrlimit(2)). Every client needs a file
+/// descriptor, and shells default to 1,024.
+pub fn allow_many_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::warn!("cannot raise the limit of open files: {error}");
     }
 }
 

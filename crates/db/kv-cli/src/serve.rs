@@ -12,7 +12,6 @@ pub(crate) use cli_base::process::{READY, Signals};
 use kv::config::{Cluster, Config, Demand, Reach};
 use kv::http::Recorder;
 use kv::node::Node;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use stdx::{ByteSize, NodeId};
 use tokio::sync::oneshot;
 
@@ -103,7 +102,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let config = config.validate().context(INVALID)?;
     warn_of_mistakes(&config);
     check_security(&config)?;
-    allow_many_files();
+    cli_base::process::allow_many_files();
     // Installed before the node, which records metrics from its start.
     let recorder = Recorder::install().context("metrics cannot be collected")?;
     let mut node = memory::start_small(Node::start(config))
@@ -199,16 +198,6 @@ fn check_security(config: &Config) -> Result<()> {
         tls.require_node(&config.advertised(listen))?;
     }
     Ok(())
-}
-
-/// Raises the open-file limit to the hard limit (getrlimit(2)). Every group and client needs file
-/// descriptors, and shells default to 1,024.
-fn allow_many_files() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(target: LOG_TARGET, "cannot raise the limit of open files: {error}");
-    }
 }
 
 /// Stops the node. `together`: the parent is stopping the whole cluster.

@@ -143,6 +143,7 @@ fn options(args: ServeArgs) -> Result<Options> {
 }
 
 pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
+    cli_base::process::allow_many_files();
     let mut signals = Signals::new()?;
     let mut options = options(args)?;
     let (region, advertised) = (options.region.clone(), options.advertise.clone());

@@ -261,6 +261,7 @@ fn threads() -> NonZeroUsize {
 }
 
 async fn server(args: ServerArgs) -> Result<ExitCode> {
+    cli_base::process::allow_many_files();
     let listen = resolve(&args.listen)?[0];
     let (reach, pool) = (Reach::of_flag(args.insecure_listen), args.pool());
     listen::allowed(&listen.to_string(), reach)?;
