@@ -1,6 +1,7 @@
 //! The pool's Stratum listener: fetches block templates, and saves and submits solved blocks.
 
-use std::io::Write as _;
+mod delivery;
+
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -10,13 +11,14 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
 use cli_base::secret::random;
 use listen::{Listener, Reach};
-use miner::stratum::{Config, Solved};
-use miner::template::{self, Template};
+use miner::stratum::Config;
+use miner::template::Template;
 use miner_core::stratum::DIFFICULTY_MIN;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
+use self::delivery::Delivery;
 use crate::block::{Script, script, warn_of};
 
 /// The name of this module in log lines and in `--log-level` filters.
@@ -24,7 +26,7 @@ const LOG_TARGET: &str = "kontiki::miner::stratum";
 
 /// How long a template or submit command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// The limit on blocks queued for saving. Beyond it, miners get backpressure.
+/// The limit on blocks queued for saving, and for submitting.
 const BLOCKS_MAX: usize = 16;
 const HEADING: &str = "Stratum";
 
@@ -95,6 +97,7 @@ impl Pool {
             extranonce,
         } = self;
         println!("Stratum listening on {}", listener.local_addr());
+        let delivery = Delivery::new(&args, &template);
         let (publish, templates) = watch::channel(Arc::new(template));
         let (blocks, found) = mpsc::channel(BLOCKS_MAX);
         let config = Config {
@@ -103,15 +106,14 @@ impl Pool {
             difficulty: args.difficulty,
             extranonce,
         };
-        let outdated = Notify::new();
         let serve = async {
             tokio::select! {
                 () = stop => {}
                 () = miner::stratum::serve(listener, config) => {}
-                () = args.follow_templates(json, &publish, &outdated) => {}
+                () = args.follow_templates(json, &publish, &delivery) => {}
             }
         };
-        tokio::join!(serve, args.deliver_blocks(found, &outdated));
+        tokio::join!(serve, delivery.run(found));
     }
 }
 
@@ -155,16 +157,18 @@ impl StratumArgs {
         &self,
         mut known: Vec<u8>,
         publish: &watch::Sender<Arc<Template>>,
-        outdated: &Notify,
+        delivery: &Delivery<'_>,
     ) {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_secs(self.template_interval.into())) => {}
-                () = outdated.notified() => {}
+                () = delivery.outdated.notified() => {}
             }
             let refreshed = self.read_template().await.and_then(|json| {
                 if json != known {
-                    publish.send_replace(Arc::new(self.parse(&json)?));
+                    let template = self.parse(&json)?;
+                    delivery.on_template(&template);
+                    publish.send_replace(Arc::new(template));
                     known = json;
                 }
                 Ok(())
@@ -173,42 +177,6 @@ impl StratumArgs {
                 tracing::warn!(target: LOG_TARGET, "keeping the last template: {error:#}");
             }
         }
-    }
-
-    /// Saves and submits blocks. Once one has been delivered, its siblings would be stale.
-    async fn deliver_blocks(&self, mut found: mpsc::Receiver<Solved>, outdated: &Notify) {
-        let mut extended = None;
-        while let Some(solved) = found.recv().await {
-            let parent = Some(solved.header.as_bytes()[4..36].to_vec());
-            if parent != extended && self.deliver(&solved).await {
-                extended = parent;
-                outdated.notify_one();
-            }
-        }
-    }
-
-    /// Returns whether the node accepted the block or, without a submit command, it was saved.
-    async fn deliver(&self, solved: &Solved) -> bool {
-        let (height, hash) = (solved.template.height(), solved.header.hash());
-        let mut text =
-            template::hex(&solved.template.block(solved.header, solved.extra_nonce)) + "\n";
-        text.extend(solved.template.submission().map(|argument| argument + "\n"));
-        let path = self.blocks.join(format!("{height}-{hash}.hex"));
-        let saved = files::replace(&path, text.as_bytes())
-            .and_then(|()| writeln!(std::io::stdout(), "block {height}: {}", path.display()));
-        if let Err(error) = &saved {
-            tracing::error!(target: LOG_TARGET, %error, "cannot save or report {}", path.display());
-        }
-        let Some(command) = &self.submit_command else {
-            return saved.is_ok();
-        };
-        let refusal = match shell(command, &text).await {
-            Ok(reply) if reply.trim_ascii().is_empty() => return true,
-            Ok(reply) => String::from_utf8_lossy(reply.trim_ascii()).into_owned(),
-            Err(error) => format!("{error:#}"),
-        };
-        tracing::error!(target: LOG_TARGET, "--submit-command did not accept block {hash}: {refusal}");
-        false
     }
 }
 
@@ -227,7 +195,8 @@ async fn shell(command: &str, input: &str) -> Result<Vec<u8>> {
     let mut stdin = child.stdin.take().expect("it is piped");
     let write = async move { stdin.write_all(input.as_bytes()).await };
     let both = async { tokio::join!(write, child.wait_with_output()) };
-    let (written, output) = tokio::time::timeout(COMMAND_TIMEOUT, both).await?;
+    let ended = tokio::time::timeout(COMMAND_TIMEOUT, both).await.ok();
+    let (written, output) = ended.with_context(|| format!("it took over {COMMAND_TIMEOUT:?}"))?;
     let output = output?;
     ensure!(output.status.success(), "{}", output.status);
     written?;
