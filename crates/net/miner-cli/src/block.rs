@@ -190,7 +190,8 @@ async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> R
             Found::Interrupted => return Ok(super::interrupted()),
             Found::Unreachable => return Ok(ExitCode::from(1)),
             Found::Disconnected => {
-                println!("Disconnected");
+                // Standard output is the block.
+                eprintln!("Disconnected");
                 return Ok(ExitCode::from(1));
             }
         }

@@ -155,7 +155,7 @@ impl Session {
 
     /// Handles a line from the miner.
     pub fn on_line(&mut self, now: Instant, line: &[u8]) {
-        if line.len() > LINE_BYTES_MAX {
+        if line.strip_suffix(b"\n").unwrap_or(line).len() > LINE_BYTES_MAX {
             return self.actions.push_back(Action::Close("a line is too long"));
         }
         if line.trim_ascii().is_empty() {

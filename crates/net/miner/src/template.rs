@@ -59,6 +59,9 @@ pub enum TemplateError {
     /// The output script is empty or too long.
     #[error("an output script must have 1 to {PAY_SCRIPT_BYTES_MAX} bytes, not {0}")]
     PayScript(usize),
+    /// It is in UTF-16, as Windows PowerShell redirects output.
+    #[error("the template is in UTF-16: save it as UTF-8")]
+    Utf16,
 }
 
 /// The fields that a block needs. A node sends more.
@@ -132,6 +135,10 @@ impl Template {
     ///
     /// [`TemplateError`] if the template is malformed or unsupported.
     pub fn parse(json: &[u8], pay_to: &[u8]) -> Result<Self, TemplateError> {
+        if json.starts_with(b"\xff\xfe") || json.starts_with(b"\xfe\xff") {
+            return Err(TemplateError::Utf16);
+        }
+        let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
         let mut value: Value = serde_json::from_slice(json)?;
         if let Some(error) = value.get("error").filter(|error| !error.is_null()) {
             return Err(TemplateError::Node(error.clone()));
@@ -171,9 +178,11 @@ impl Template {
         let value = fields.coinbasevalue.ok_or(TemplateError::Coinbase)?;
         let mut outputs = vec![(value, pay_to.to_vec())];
         let expected = fields.default_witness_commitment.as_deref();
-        if let Some(expected) = expected {
+        // A block with witnesses needs a commitment (BIP 141), whether or not the node offers one.
+        let has_witnesses = expected.is_some() || ids != witnesses;
+        if has_witnesses {
             let script = commitment(&witnesses);
-            if unhex(expected).as_ref() != Some(&script) {
+            if expected.is_some_and(|it| unhex(it).as_ref() != Some(&script)) {
                 return Err(TemplateError::Commitment);
             }
             outputs.push((0, script));
@@ -188,7 +197,7 @@ impl Template {
             height: fields.height,
             aux,
             outputs,
-            has_witnesses: expected.is_some(),
+            has_witnesses,
             branch: branch(ids),
             transactions,
             work_id: fields.workid.clone(),
@@ -461,6 +470,17 @@ mod tests {
         );
     }
 
+    #[test]
+    fn a_witness_gets_a_commitment_also_if_the_node_offers_none() {
+        let [txid, hash] = ["11", "22"].map(|it| it.repeat(32));
+        let json = serde_json::json!({
+            "version": 1, "previousblockhash": txid, "height": 1, "coinbasevalue": 50, "curtime": 1,
+            "bits": "207fffff", "transactions": [{"data": "ab", "txid": txid, "hash": hash}],
+        });
+        let template = Template::parse(json.to_string().as_bytes(), &[0x51]).unwrap();
+        assert_eq!(template.outputs[1], (0, commitment(&[[0x22; 32]])));
+    }
+
     /// BIP 9: a rule marked with `!` changes the block's structure.
     #[test]
     fn a_rule_that_must_be_known_and_is_not_is_refused() {
@@ -494,6 +514,9 @@ mod tests {
             error.to_string()
         };
         assert_eq!(reason("{}"), "not a getblocktemplate reply");
+        assert!(reason("\u{feff}{\"error\": \"down\"}").contains("down"));
+        let wide = Template::parse(b"\xff\xfe{\0}\0", &[0x51]);
+        assert!(matches!(wide, Err(TemplateError::Utf16)));
         let refused = r#"{"result": null, "error": {"code": -10, "message": "not connected"}}"#;
         assert!(reason(refused).contains("not connected"));
         let bare = r#"{"version": 1, "previousblockhash": "", "transactions": [], "curtime": 1,
