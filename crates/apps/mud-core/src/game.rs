@@ -74,7 +74,8 @@ const MISSED_MAX: usize = 200;
 
 /// The interval of heartbeats to other regions.
 const BEAT: Duration = Duration::from_secs(2);
-/// The size of the ring of keys to which a region writes its messages.
+/// The size of the ring of keys to which a region writes its messages. Events in rooms, which are
+/// frequent and expire quickly, have a ring of their own.
 const TALKS: u64 = 256;
 
 /// A connection.
@@ -186,7 +187,10 @@ pub struct Game {
     offers: BTreeMap<(String, String), Offer>,
     pending: BTreeMap<Ticket, (Pending, Vec<Write>)>,
     tickets: Ticket,
-    talks: u64,
+    /// The time and the slot of the last message that this region wrote.
+    last_talk: (u64, u64),
+    /// The same slot for events in rooms.
+    room_talk: u64,
     /// The number of local writes per key that the store has not reported yet.
     unheard: BTreeMap<String, u32>,
     wakes: BTreeSet<(Instant, Wake)>,
@@ -291,7 +295,8 @@ impl Game {
             offers: BTreeMap::new(),
             pending: BTreeMap::new(),
             tickets: 0,
-            talks: 0,
+            last_talk: (0, 0),
+            room_talk: 0,
             unheard: BTreeMap::new(),
             wakes: BTreeSet::new(),
             is_open: false,
@@ -487,8 +492,13 @@ impl Game {
                 to,
                 text: text.to_owned(),
             };
-            self.talks += 1;
-            let slot = format!("{}/{}", self.region, self.talks % TALKS);
+            let slot = if matches!(talk.to, Audience::Room(_)) {
+                self.room_talk = (self.room_talk + 1) % TALKS;
+                format!("{}/room{}", self.region, self.room_talk)
+            } else {
+                self.last_talk = (talk.at_ms, self.last_talk.1.wrapping_add(1) % TALKS);
+                format!("{}/{}", self.region, self.last_talk.1)
+            };
             self.keep(key("talk", &slot), Some(encode(&talk)));
         }
     }

@@ -40,7 +40,7 @@ pub(crate) struct Character {
     pub(crate) ignored: BTreeSet<String>,
     /// Quests, and how many of their steps are done.
     pub(crate) quests: BTreeMap<String, usize>,
-    /// Creation and last activity, in Unix milliseconds.
+    /// Creation and last change, in Unix milliseconds.
     pub(crate) made_ms: u64,
     pub(crate) seen_ms: u64,
 }

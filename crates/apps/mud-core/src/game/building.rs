@@ -13,9 +13,8 @@ use crate::world::{Place, Room, Thing};
 /// Changes that are listed.
 const CHANGES_SHOWN: usize = 10;
 
-/// Reasons for which a player loses a thing.
-pub(super) const OUT_OF_THE_WORLD: &str = "a builder has taken it out of the world";
-pub(super) const ELSEWHERE: &str = "somebody in another region had it first";
+/// The reason for which a player loses a thing.
+const OUT_OF_THE_WORLD: &str = "a builder has taken it out of the world";
 
 impl Game {
     /// Applies and logs an edit. `keys` holds `room/..` or `thing/..` keys with their new values.

@@ -85,11 +85,16 @@ impl Game {
 
     /// The character that signing in under a name leads to in this region.
     pub(super) fn character_for(&self, typed: &str) -> Option<String> {
-        let local = self.local_id(&normalized(typed));
-        if self.topology.has_local_accounts && self.is_registered(&local) {
-            return Some(local);
+        // A shared account belongs to the holder of its name, and never opens a namesake.
+        if !self.topology.has_local_accounts {
+            return self.registered(base(typed));
         }
-        self.registered(typed)
+        let name = normalized(typed);
+        let local = self.local_id(&name);
+        let is_own = |id: &String| self.character(id).is_some_and(|it| it.home == self.region);
+        // Both exist only if this region lost its accounts and the name was registered again.
+        let own = [name, local].into_iter().find(is_own);
+        own.or_else(|| self.registered(typed))
     }
 
     /// Whether the account of a character is known to be in another region.

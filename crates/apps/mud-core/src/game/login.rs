@@ -319,6 +319,7 @@ impl Game {
             ..Character::default()
         };
         self.people.entry(who.clone()).or_default().character = character;
+        self.save(who);
         self.index_name(who);
         let intro = World::paragraphs(&self.world.intro);
         self.say(
@@ -342,6 +343,7 @@ impl Game {
         let missed = core::mem::take(&mut person.missed);
         person.leaves_at = None;
         person.shown = (None, None);
+        let stored = person.character.clone();
         if !self.rooms.contains_key(&person.character.room) {
             person.character.room.clone_from(&self.world.start);
         }
@@ -359,7 +361,10 @@ impl Game {
             session.waits = false;
         }
         self.note_presence(who, false);
-        self.save(who);
+        // In a partition, saving an unchanged character would undo its progress in another region.
+        if self.character(who) != Some(&stored) {
+            self.save(who);
+        }
         self.show(id, Shown::Secret(false));
         self.show(id, Shown::Reader(reader));
         self.show(id, Shown::Playing(self.subject(who)));
@@ -457,7 +462,6 @@ impl Game {
     pub(super) fn leave(&mut self, who: &str, how: &str) {
         self.stop_work(who);
         self.act(who, how);
-        self.save(who);
         self.set_presence(who, None);
         self.keep(key("here", who), None);
         if let Some(person) = self.people.get_mut(who) {

@@ -9,7 +9,6 @@ use stdx::Instant;
 
 use crate::directions::canonicalize;
 use crate::game::bank::{Deal, Pending};
-use crate::game::building::{ELSEWHERE, OUT_OF_THE_WORLD};
 use crate::game::login::span;
 use crate::game::{Game, Shown};
 use crate::paint::bad;
@@ -38,9 +37,11 @@ impl Game {
             .strip_prefix(PREFIX)
             .and_then(|name| name.split_once('/'));
         match name {
-            // This region is authoritative for its connected players.
             Some(("person", who))
-                if self.people.get(who).is_some_and(|it| it.session.is_some()) => {}
+                if self.people.get(who).is_some_and(|it| it.session.is_some()) =>
+            {
+                self.see_connected(who, decode(value).filter(|_| !is_own));
+            }
             Some(("person", who)) => self.set_character(who, decode(value)),
             Some(("here", who)) => self.see_presence(who, decode(value)),
             Some(("standing", who)) => {
@@ -103,7 +104,19 @@ impl Game {
         self.unheard.clear();
     }
 
-    /// Applies the stored character of a player who is not connected here.
+    /// Applies the character of a connected player only if another region has saved it later.
+    /// Otherwise the next save here would undo that progress.
+    fn see_connected(&mut self, who: &str, character: Option<Character>) {
+        let known_ms = self.character(who).map_or(0, |it| it.seen_ms);
+        if let Some(character) = character.filter(|it| it.seen_ms > known_ms) {
+            self.stop_work(who);
+            self.set_character(who, Some(character));
+            self.tell(who, "Your progress from another region has arrived.");
+            self.look_around(who);
+            self.update(who);
+        }
+    }
+
     fn set_character(&mut self, who: &str, character: Option<Character>) {
         let Some(character) = character else {
             return;
@@ -127,17 +140,24 @@ impl Game {
         if person.presence == presence {
             return;
         }
-        let region = presence.as_ref().map(|presence| presence.region.clone());
-        if region.as_ref() != Some(&self.region)
-            && let Some(id) = person.session.take()
-        {
-            let place = region.map_or_else(
-                || "another region".to_owned(),
-                |it| format!("the region {it}"),
-            );
-            let text = format!("You have come in by {place}, and go on there.");
+        if presence.as_ref().is_some_and(|it| it.region == self.region) {
+            return self.set_presence(who, presence);
+        }
+        if let Some(id) = person.session {
+            // A connection that another region has lost or closed does not displace a live one.
+            let Some(live) = presence.as_ref().filter(|it| !it.lost) else {
+                return self.note_presence(who, false);
+            };
+            person.session = None;
+            let region = &live.region;
+            let text = format!("You have come in by the region {region}, and go on there.");
             self.show(id, Shown::Text(bad(&text)));
             self.end(id);
+        }
+        self.stop_work(who);
+        if let Some(person) = self.people.get_mut(who) {
+            person.leaves_at = None;
+            person.missed.clear();
         }
         self.set_presence(who, presence);
     }
@@ -176,14 +196,24 @@ impl Game {
             && after != Some(&Place::Person(who.clone()))
         {
             let is_gone = after.is_none_or(|place| *place == Place::Gone);
-            let why = if is_gone { OUT_OF_THE_WORLD } else { ELSEWHERE };
+            let why = match is_gone {
+                true => "it was sold, used up or removed in another region",
+                false => "somebody in another region has taken it",
+            };
             self.lost_thing(&who, &name, why);
         }
     }
 
     /// Handles a message from another region.
     fn hear(&mut self, id: &str, talk: Option<Talk>) {
-        let is_ours = id.split('/').next() == Some(&self.region);
+        let (region, slot) = id.split_once('/').unwrap_or((id, ""));
+        let is_ours = region == self.region;
+        if is_ours
+            && !self.is_open
+            && let (Some(talk), Ok(slot)) = (&talk, slot.parse())
+        {
+            self.last_talk = self.last_talk.max((talk.at_ms, slot));
+        }
         let Some(talk) = talk.filter(|_| self.is_open && !is_ours) else {
             return;
         };

@@ -261,7 +261,12 @@ impl Game {
             Ok(quote) => quote,
             Err(text) => return self.tell(who, text),
         };
-        let mut character = self.people[who].character.clone();
+        let now_ms = self.now_ms();
+        let Some(character) = self.character_mut(who) else {
+            return;
+        };
+        character.seen_ms = now_ms;
+        let mut character = character.clone();
         character
             .computers
             .add(&self.world.rules.goods[index].id, count);

@@ -62,6 +62,7 @@ fn a_quest_lost_in_the_merge_does_not_pay_again() {
     let mut stage = partitioned(OLD_GATES, "look");
     play(&mut stage, "bob", &format!("{ROBOT};quit"));
     sign_in(&mut stage, "bob", 1);
+    play(&mut stage, "bob", "east;west");
     stage.heal();
     expect(
         &mut stage,
@@ -266,4 +267,84 @@ fn an_administrator_cannot_be_banned() {
     play(&mut stage, "ann", "quit");
     sign_in(&mut stage, "ann", 0);
     assert!(stage.regions[0].game.is_connected("ann"));
+}
+
+#[test]
+fn a_visit_across_a_partition_keeps_the_goods_that_were_bought() {
+    for quits in [false, true] {
+        let mut stage = partitioned(OLD_GATES, "look");
+        stage.accounts.insert("bob@eu".to_owned(), 100);
+        play(&mut stage, "bob", "quit");
+        sign_in(&mut stage, "bob", 0);
+        expect(&mut stage, "bob", "down;down;buy cpu 2;quit", "You buy 2");
+        sign_in(&mut stage, "bob", 1);
+        if quits {
+            play(&mut stage, "bob", "quit");
+        }
+        stage.heal();
+        if quits {
+            sign_in(&mut stage, "bob", 1);
+        }
+        expect(&mut stage, "bob", "up;i", "Computers: 3 cpu.");
+    }
+}
+
+#[test]
+fn a_region_stops_acting_for_a_player_who_has_moved_on() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    sign_up(&mut stage, "bob");
+    play(&mut stage, "bob", "mine 1000");
+    stage.lose("bob");
+    sign_in(&mut stage, "bob", 1);
+    let mined = coins(&stage);
+    stage.pass(700 * SECOND);
+    assert!(stage.regions[1].game.is_connected("bob"));
+    assert_eq!(coins(&stage), mined);
+}
+
+#[test]
+fn a_region_that_returns_does_not_disconnect_a_player_who_has_failed_over() {
+    for downtime in [1, 700] {
+        let mut stage = partitioned(OLD_GATES, "look");
+        sign_in(&mut stage, "bob", 1);
+        stage.restart(0);
+        stage.pass(downtime * SECOND);
+        stage.heal();
+        stage.pass(700 * SECOND);
+        assert!(stage.regions[1].game.is_connected("bob"));
+        assert!(stage.regions[0].game.place_of("bob").is_some());
+    }
+}
+
+#[test]
+fn chat_in_a_partition_outlasts_movement_and_a_restart() {
+    let mut stage = partitioned(OLD_GATES, "look");
+    sign_up(&mut stage, "ann");
+    sign_in(&mut stage, "bob", 1);
+    play(&mut stage, "ann", "chat first");
+    play(&mut stage, "ann", &"east;west;".repeat(80));
+    stage.hand_over(0, true);
+    play(&mut stage, "ann", "chat second");
+    let heard = stage.sees("bob", Stage::heal).join("\n");
+    assert!(
+        heard.contains("first") && heard.contains("second"),
+        "{heard}"
+    );
+}
+
+#[test]
+fn a_shared_account_does_not_open_a_namesake() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    stage.direct("the regions are cut off");
+    for (at, player) in ["first", "second"].into_iter().enumerate() {
+        // As after a migration, only one of the two accounts remains.
+        stage.passwords.clear();
+        stage.connect(player, at);
+        play(&mut stage, player, "eve;yes;secret1;secret1;no;quit");
+    }
+    stage.heal();
+    stage.connect("first", 1);
+    play(&mut stage, "first", "eve@us;secret1");
+    assert!(stage.regions[1].game.is_connected("eve@eu"));
+    assert!(!stage.regions[1].game.is_connected("eve@us"));
 }
