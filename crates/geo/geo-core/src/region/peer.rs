@@ -123,6 +123,9 @@ pub(super) struct Outgoing {
     losses: u32,
     /// The last round-trip time.
     trip: Duration,
+    /// The end of the peer's last silence, and the limit on round trips that include it. The silence
+    /// was probably an outage. If it was a slow link, the limit doubles each time.
+    outage: Option<(Instant, Duration)>,
     /// The previous session, if its packets timed out: their acknowledgements may only be late.
     former: (u64, VecDeque<Flight>),
     /// It has acknowledged everything up to this position, except the writes of these incarnations,
@@ -286,7 +289,9 @@ impl Peer {
         };
         while let Some(flight) = flights.pop_front_if(|flight| flight.number <= number) {
             out.confirmed = out.confirmed.max(flight.through);
-            out.trip = now.since(flight.sent_at);
+            let trip = now.since(flight.sent_at);
+            let outage = out.outage.filter(|(end, _)| flight.sent_at < *end);
+            out.trip = outage.map_or(trip, |(_, trip_max)| trip.min(trip_max));
             out.losses = 0;
         }
         if !out.full {
@@ -320,6 +325,7 @@ impl Peer {
         // A peer that is back need not wait out the backoff of its absence.
         if !self.is_heard(now) {
             self.out.losses = 0;
+            self.out.outage = Some((now, ACK_TIMEOUT_MIN.max(self.out.trip * 2)));
         }
         self.heard_at = Some(now);
         self.echo = Some((packet.wall_ms, now));
@@ -411,6 +417,27 @@ mod tests {
         let entries = (1..).zip(times).filter(|(_, ms)| *ms > 0);
         let entry = |(life, ms)| (Origin::new(Life::new(life), 1), Time::of_millis(ms));
         entries.map(entry).collect()
+    }
+
+    #[test]
+    fn a_packet_that_waited_out_a_partition_does_not_delay_retransmission() {
+        let at = |seconds| Instant::EPOCH.after(Duration::from_secs(seconds));
+        let flight = |number, seconds| Flight {
+            number,
+            through: number,
+            sent_at: at(seconds),
+            notes: Vec::new(),
+        };
+        for (is_silent, timeout) in [(true, 4), (false, 30)] {
+            let mut peer = Peer::default();
+            peer.out.flights.extend([flight(1, 1), flight(2, 20)]);
+            for second in (0..=20).filter(|it| !is_silent || it % 20 == 0) {
+                peer.observe(at(second), &Packet::default());
+            }
+            peer.on_receipt(at(20), (0, 1));
+            assert!(!peer.has_lost(at(20 + timeout)));
+            assert!(peer.has_lost(at(21 + timeout)));
+        }
     }
 
     #[test]
