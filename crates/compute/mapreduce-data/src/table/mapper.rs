@@ -4,9 +4,13 @@
 use core::ops::Range;
 
 use crate::error::UserError;
+use crate::fields;
 use crate::function::{Emit, Mapper, Record};
 use crate::table::batch::{Batch, Vector};
 use crate::table::{Cell, Decoder, Row, Value, delimiters};
+
+/// The labels of the summary row that spreadsheets put below a table.
+const TOTALS: [&str; 5] = ["total", "totals", "grand total", "subtotal", "sum"];
 
 /// A row of a table, in whatever form its file gave it.
 pub(crate) trait RowView {
@@ -69,6 +73,8 @@ pub(crate) struct TableMapper<M> {
     /// For each column of the schema, its value where the file lacks it: null, or a partition's.
     defaults: Vec<Cell<'static>>,
     starts: Vec<usize>,
+    /// Whether the last CSV row so far starts with one of [`TOTALS`].
+    ends_with_total: bool,
 }
 
 impl<M: RowMapper> TableMapper<M> {
@@ -92,6 +98,25 @@ impl<M: RowMapper> TableMapper<M> {
             sources,
             defaults,
             starts: Vec::new(),
+            ends_with_total: false,
+        }
+    }
+
+    /// Looks at the first value of the last row that has one.
+    fn check_last_row(&mut self, records: &[Record<'_>]) {
+        let Some((delimiter, _)) = self.decoder.fields() else {
+            return;
+        };
+        let is_total = |record: &Record<'_>| {
+            let fields = fields::split(record.bytes, delimiter).into_iter();
+            let first = (fields.map(fields::unquote)).find(|it| !it.trim_ascii().is_empty())?;
+            let label = first.trim_ascii();
+            let label = label.strip_suffix(b":").unwrap_or(label);
+            let is_label = |it: &&str| label.eq_ignore_ascii_case(it.as_bytes());
+            Some(TOTALS.iter().any(is_label) && !self.decoder.is_header(record.position))
+        };
+        if let Some(is_total) = records.iter().rev().find_map(is_total) {
+            self.ends_with_total = is_total;
         }
     }
 
@@ -144,6 +169,7 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
         rows: &mut Range<usize>,
         out: &mut dyn Emit,
     ) -> Result<(), UserError> {
+        self.check_last_row(&records[rows.clone()]);
         loop {
             self.map_regular(records, rows, out)?;
             // Anything unusual, and every error, is left to the decoder.
@@ -176,6 +202,9 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        if self.ends_with_total {
+            out.count("table", "rows that look like totals but count as data", 1);
+        }
         self.mapper.finish(out)
     }
 }

@@ -209,3 +209,19 @@ fn json_words_like_inf_are_numbers_only_among_numbers() {
     check(world, &job, &inputs[..1], "w,count\ninf,1\nInf,1\nnan,1\n");
     check(world, &job, &inputs, "w,count\nInfinity,2\nNaN,1\n1,1\n");
 }
+
+#[test]
+fn a_row_of_totals_below_a_table_is_reported() {
+    let world = World::new();
+    let name = "table:rows that look like totals but count as data";
+    let job = builtin("groupby", &[("agg", "sum(x)")]);
+    for (table, expected) in [
+        ("k,x\na,1\nTotal,1\n", 1),
+        ("j;k;x\r\na;b;1\r\n;\"Grand Total:\";1\r\n;;\r\n\r\n", 1),
+        ("k,x\nTotal Recall,1\n", 0),
+        ("total,x\n", 0),
+    ] {
+        let input = [world.write("a.csv", table)];
+        assert_eq!(counter(&world, &job, &input, name), expected, "{table}");
+    }
+}
