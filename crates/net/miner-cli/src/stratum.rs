@@ -14,6 +14,7 @@ use listen::{Listener, Reach};
 use miner::stratum::Config;
 use miner::template::Template;
 use miner_core::stratum::DIFFICULTY_MIN;
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::sync::{mpsc, watch};
@@ -184,20 +185,34 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
+/// The process group of a command that has not finished. The shell alone would leave its children.
+struct KillOnDrop(Option<Pid>);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.0.map(|it| kill_process_group(it, Signal::KILL)) {
+            tracing::debug!(target: LOG_TARGET, %error, "cannot kill a command's process group");
+        }
+    }
+}
+
 /// Runs a shell command with this input, and returns its output. It inherits stderr.
 async fn shell(command: &str, input: &str) -> Result<Vec<u8>> {
     let mut shell = Command::new("sh");
     shell
         .args(["-c", command])
         .stdin(Stdio::piped())
-        .stdout(Stdio::piped());
+        .stdout(Stdio::piped())
+        .process_group(0);
     let mut child = shell.kill_on_drop(true).spawn()?;
+    let mut group = KillOnDrop(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
     let mut stdin = child.stdin.take().expect("it is piped");
     let write = async move { stdin.write_all(input.as_bytes()).await };
     let both = async { tokio::join!(write, child.wait_with_output()) };
     let ended = tokio::time::timeout(COMMAND_TIMEOUT, both).await.ok();
     let (written, output) = ended.with_context(|| format!("it took over {COMMAND_TIMEOUT:?}"))?;
     let output = output?;
+    group.0 = None;
     ensure!(output.status.success(), "{}", output.status);
     written?;
     Ok(output.stdout)

@@ -47,6 +47,9 @@ pub enum TemplateError {
     /// The witness commitment differs from the node's.
     #[error("the transactions do not match default_witness_commitment")]
     Commitment,
+    /// A transaction is truncated or altered.
+    #[error("the data of transaction {0} does not match its hash")]
+    Transaction(String),
     /// The template requires a rule that this miner does not support.
     #[error("the template requires the rule {0}, which this miner does not support")]
     Rule(String),
@@ -170,10 +173,14 @@ impl Template {
         for transaction in &fields.transactions {
             let id = transaction.txid.as_ref().unwrap_or(&transaction.hash);
             ids.push(hash(id).ok_or(TemplateError::Field("txid", "32 bytes"))?);
-            witnesses
-                .push(hash(&transaction.hash).ok_or(TemplateError::Field("hash", "32 bytes"))?);
-            transactions
-                .push(unhex(&transaction.data).ok_or(TemplateError::Field("data", "bytes"))?);
+            let witness =
+                hash(&transaction.hash).ok_or(TemplateError::Field("hash", "32 bytes"))?;
+            let data = unhex(&transaction.data).ok_or(TemplateError::Field("data", "bytes"))?;
+            if double_sha256(&data) != witness {
+                return Err(TemplateError::Transaction(id.clone()));
+            }
+            witnesses.push(witness);
+            transactions.push(data);
         }
         let value = fields.coinbasevalue.ok_or(TemplateError::Coinbase)?;
         let mut outputs = vec![(value, pay_to.to_vec())];
@@ -472,13 +479,26 @@ mod tests {
 
     #[test]
     fn a_witness_gets_a_commitment_also_if_the_node_offers_none() {
-        let [txid, hash] = ["11", "22"].map(|it| it.repeat(32));
+        let template = with_transaction("abcd").unwrap();
+        let witness = double_sha256(&[0xab, 0xcd]);
+        assert_eq!(template.outputs[1], (0, commitment(&[witness])));
+    }
+
+    #[test]
+    fn a_truncated_transaction_is_refused() {
+        let refused = with_transaction("ab");
+        assert!(matches!(refused, Err(TemplateError::Transaction(_))));
+    }
+
+    /// A template whose transaction has this data, and the hash of `abcd`.
+    fn with_transaction(data: &str) -> Result<Template, TemplateError> {
+        let (txid, mut hash) = ("11".repeat(32), double_sha256(&[0xab, 0xcd]));
+        hash.reverse();
         let json = serde_json::json!({
             "version": 1, "previousblockhash": txid, "height": 1, "coinbasevalue": 50, "curtime": 1,
-            "bits": "207fffff", "transactions": [{"data": "ab", "txid": txid, "hash": hash}],
+            "bits": "207fffff", "transactions": [{"data": data, "txid": txid, "hash": hex(&hash)}],
         });
-        let template = Template::parse(json.to_string().as_bytes(), &[0x51]).unwrap();
-        assert_eq!(template.outputs[1], (0, commitment(&[[0x22; 32]])));
+        Template::parse(json.to_string().as_bytes(), &[0x51])
     }
 
     /// BIP 9: a rule marked with `!` changes the block's structure.

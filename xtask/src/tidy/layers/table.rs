@@ -397,8 +397,8 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kmeans-cli",
-        uses: "anyhow clap cli-base indicatif kmeans kv launch listen mapreduce-data serde_json \
-            stdx tokio",
+        uses: "anyhow clap cli-base indicatif kmeans kv launch listen mapreduce-data rustix \
+            serde_json stdx tokio",
         tests_use: "",
     },
     Layer {
@@ -410,7 +410,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "miner-cli",
         uses: "anyhow clap cli-base files indicatif kv listen lsp miner miner-core \
-            miner-kernels monitor stdx tokio tracing",
+            miner-kernels monitor rustix stdx tokio tracing",
         tests_use: "",
     },
     Layer {

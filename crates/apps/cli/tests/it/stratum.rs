@@ -11,7 +11,8 @@ use crate::cluster::{Process, wait_until};
 use crate::workdir::Workdir;
 
 fn template(height: u32) -> String {
-    let transaction = json!({"data": "abcd", "hash": "11".repeat(32)});
+    let hash = "943cbb9637d9b16b92529b182ed0257ec729afc897ac0522b2ed2a86f6809917";
+    let transaction = json!({"data": "abcd", "hash": hash});
     let fields = json!({
         "version": 0x2000_0000, "previousblockhash": format!("{height:064x}"), "height": height,
         "transactions": [transaction], "coinbasevalue": 50, "curtime": 1_296_688_603, "bits": "207fffff",
@@ -127,7 +128,7 @@ fn a_failed_submit_is_repeated_and_a_parent_is_mined_again_after_a_reorganizatio
 #[test]
 fn a_submit_command_that_hangs_delays_neither_saving_nor_the_shutdown() {
     let work = Workdir::new();
-    let mut pool = Pool::start(&work, "--submit-command 'exec sleep 600'");
+    let mut pool = Pool::start(&work, "--submit-command 'sleep 600 & echo $! >pid; wait'");
     let job = pool.job(1);
     std::fs::remove_dir(work.path("kontiki-blocks")).unwrap();
     let blocks = Vec::from_iter((0..20).map(|it| pool.solve(&job, &format!("{it:08x}"))));
@@ -137,4 +138,9 @@ fn a_submit_command_that_hangs_delays_neither_saving_nor_the_shutdown() {
         assert_eq!(work.read(&file), block);
     }
     assert!(work.read("log").contains("unsubmitted blocks"));
+    // A zombie has no command line.
+    let child = format!("/proc/{}/cmdline", work.read("pid").trim());
+    testkit::eventually("the command's child has ended", || {
+        !std::fs::read(&child).is_ok_and(|line| line.starts_with(b"sleep"))
+    });
 }
