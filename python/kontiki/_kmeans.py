@@ -4,6 +4,7 @@ The points are written once, in their own type and order, to anonymous in-memory
 `kontiki` program reads on all its threads.
 """
 
+import fcntl
 import json
 import os
 import subprocess
@@ -188,7 +189,7 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         starts = [len(points) * part // count for part in range(count + 1)]
         with ExitStack() as stack:
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="kontiki-"))
-            files = [stack.enter_context(open(os.memfd_create("X"), "wb")) for _ in range(count)]
+            files = [stack.enter_context(open(_memory_file("X"), "wb")) for _ in range(count)]
 
             def write(part: int) -> str:
                 rows = slice(starts[part], starts[part + 1])
@@ -202,7 +203,7 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             pool = stack.enter_context(ThreadPoolExecutor(count))
             names = list(pool.map(write, range(count)))
             # Not a pipe, through which the labels would pass in small pieces.
-            output = stack.enter_context(open(os.memfd_create("output"), "rb"))
+            output = stack.enter_context(open(_memory_file("output"), "rb"))
             options = [*self._options(Path(directory), points.shape[1]), f"--threads={threads}"]
             if weights is not None:
                 options.append(f"--weight-column={points.shape[1] + 1}")
@@ -250,6 +251,15 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             f"--seed={check_random_state(self.random_state).randint(2**31 - 1)}",
             *(["--cosine"] if self.metric == "cosine" else []),
         ]
+
+
+def _memory_file(name: str) -> int:
+    """An anonymous file whose descriptor is none of the standard streams, which may be closed."""
+    first = os.memfd_create(name)
+    try:
+        return fcntl.fcntl(first, fcntl.F_DUPFD_CLOEXEC, 3)
+    finally:
+        os.close(first)
 
 
 def _weights(sample_weight: ArrayLike | None, rows: int) -> Floats | None:

@@ -1,5 +1,6 @@
 """`kontiki.KMeans` against scikit-learn's conventions and results."""
 
+import os
 import unittest
 from unittest import mock
 
@@ -55,6 +56,15 @@ class Results(unittest.TestCase):
         assert_array_equal(model.predict([[0.001, 0.002]]), [1])
         short = (points * 1e-10).astype(np.float32)
         assert_allclose(model.transform(short), model.transform(points), atol=1e-5)
+
+    def test_standard_input_may_be_closed(self) -> None:
+        saved = os.dup(0)
+        os.close(0)
+        try:
+            assert_array_equal(KMeans(1).fit([[1.0], [3.0]]).cluster_centers_, [[2.0]])
+        finally:
+            os.dup2(saved, 0)
+            os.close(saved)
 
     def test_bad_values_are_named(self) -> None:
         for value, words in [(np.nan, "contains NaN"), (np.inf, "infinity"), (1e20, "too large")]:

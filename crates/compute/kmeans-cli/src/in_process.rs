@@ -45,6 +45,9 @@ pub(super) struct InProcessArgs {
 }
 
 pub(super) fn run(args: &InProcessArgs) -> Result<ExitCode> {
+    // Only the interpreter can use the result, and a signal may end it without any cleanup.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     let preprocessing = Preprocessing {
         distance: if args.cosine {
             Distance::Cosine

@@ -122,7 +122,7 @@ impl<'a> Plot<'a> {
         } else {
             "stopped"
         };
-        let title = format!("inertia: {ended} after {} iterations", history.len());
+        let title = format!("inertia: {ended} after iteration {}", history.len());
         line_chart(&title, ["iteration", "inertia"], &series)
     }
 }
