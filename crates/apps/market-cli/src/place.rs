@@ -20,7 +20,8 @@ pub(super) struct PlaceArgs {
         visible_alias = "market",
         default_value = "127.0.0.1:50051",
         env = "KONTIKI_MARKET",
-        value_name = "ADDR"
+        value_name = "ADDR",
+        value_parser = cli_base::address::single
     )]
     pub(super) market: String,
     /// Use TLS, trusting ca.crt in this directory

@@ -1,4 +1,4 @@
-//! Addresses of servers that are reached over UDP.
+//! Addresses of servers, as users write them.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
@@ -34,9 +34,36 @@ pub fn resolve(address: &str) -> Result<Vec<SocketAddr>> {
     Ok(all)
 }
 
+/// Parses the address of one server. The port may be omitted, as behind a proxy.
+///
+/// # Errors
+///
+/// For a list, a URL or a bare port, which a resolver would take for an IPv4 address.
+pub fn single(text: &str) -> Result<String, &'static str> {
+    if text.contains(',') {
+        Err("write one HOST:PORT, not a list")
+    } else if text.contains("://") {
+        Err("write HOST:PORT, without a scheme")
+    } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        Err("write HOST:PORT; the host is missing")
+    } else {
+        Ok(text.to_owned())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_a_url_and_a_bare_port_are_not_one_address() {
+        for text in ["a:1,b:1", "http://a:1", "6001", ""] {
+            single(text).unwrap_err();
+        }
+        for text in ["a:1", "[::1]:1", "10.0.0.1"] {
+            assert_eq!(single(text).unwrap(), text);
+        }
+    }
 
     #[test]
     fn addresses_have_a_port() {

@@ -5,7 +5,7 @@
 //! comes from. A flag overrides the variable, which overrides the file.
 
 pub mod check;
-mod endpoint;
+pub mod endpoint;
 mod file;
 
 use std::env;

@@ -141,7 +141,8 @@ fn run<S: Services>(args: Args<S>) -> Result<ExitCode> {
         Command::Wal(args) => wal::run(args),
         Command::Completions { shell } => {
             let mut text = Vec::new();
-            clap_complete::generate(shell, &mut command::<S>(), "kontiki", &mut text);
+            let mut command = settings::endpoint::with_flag(command::<S>());
+            clap_complete::generate(shell, &mut command, "kontiki", &mut text);
             io::Write::write_all(&mut io::stdout(), &text)?;
             Ok(ExitCode::SUCCESS)
         }

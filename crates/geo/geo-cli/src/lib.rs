@@ -86,7 +86,8 @@ struct At {
         visible_alias = "at",
         env = "KONTIKI_GEO",
         default_value = "127.0.0.1:6001",
-        value_name = "ADDR"
+        value_name = "ADDR",
+        value_parser = cli_base::address::single
     )]
     address: String,
     #[command(flatten)]

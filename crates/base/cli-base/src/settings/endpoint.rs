@@ -26,6 +26,12 @@ pub(super) fn for_words(root: Command, words: &[OsString]) -> Command {
     if !words.iter().take_while(|word| *word != "--").any(is_flag) {
         return root;
     }
+    with_flag(root)
+}
+
+/// The command in which these clients take `--endpoint`. Shell completions are made from it.
+#[must_use]
+pub fn with_flag(root: Command) -> Command {
     root.mut_subcommands(|service| {
         let name = service.get_name().to_owned();
         service.mut_subcommands(|command| {
