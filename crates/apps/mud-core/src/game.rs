@@ -12,8 +12,9 @@ use stdx::{Instant, Prng};
 
 use crate::paint::{bad, clean, person};
 use crate::records::{
-    Audience, Beat, Character, Complaint, Edit, Presence, Standing, Talk, encode, key,
+    Audience, Beat, Character, Complaint, Edit, Location, Presence, Talk, encode, key,
 };
+use crate::standing::Standing;
 use crate::things::Things;
 use crate::words::normalized;
 use crate::world::{Room, World};
@@ -216,6 +217,8 @@ struct Topology {
 #[derive(Clone, Debug, Default)]
 struct Person {
     character: Character,
+    /// Absent until the first move.
+    location: Option<Location>,
     standing: Standing,
     mail: BTreeMap<String, Letter>,
     /// Time of the last password change in Unix milliseconds, or zero.
@@ -458,7 +461,22 @@ impl Game {
         if let Some(person) = self.people.get_mut(who) {
             person.character.seen_ms = seen_ms;
             let record = encode(&person.character);
+            let location = person.location.as_ref();
+            let has_moved = location.is_some_and(|it| it.room != person.character.room);
             self.keep(key("person", who), Some(record));
+            if has_moved {
+                self.save_location(who);
+            }
+        }
+    }
+
+    /// Stores only the room of a player's character.
+    fn save_location(&mut self, who: &str) {
+        let at_ms = self.now_ms();
+        if let Some(person) = self.people.get_mut(who) {
+            let room = person.character.room.clone();
+            let record = encode(person.location.insert(Location { room, at_ms }));
+            self.keep(key("location", who), Some(record));
         }
     }
 

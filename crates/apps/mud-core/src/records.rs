@@ -130,16 +130,12 @@ pub(crate) struct Presence {
     pub(crate) since_ms: u64,
 }
 
-/// A player's roles and sanctions.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(default)]
-pub(crate) struct Standing {
-    pub(crate) roles: BTreeSet<Role>,
-    pub(crate) muted_until_ms: u64,
-    pub(crate) banned_until_ms: u64,
-    /// The moderator and the reason of the last sanction.
-    pub(crate) by: String,
-    pub(crate) why: String,
+/// The room in which a player is. It is stored apart from the [`Character`], whose room it overrides,
+/// so that a move in a partition does not undo progress on the other side.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Location {
+    pub(crate) room: String,
+    pub(crate) at_ms: u64,
 }
 
 /// A set of permissions.
@@ -154,6 +150,10 @@ pub(crate) enum Role {
 
 impl Role {
     pub(crate) const ALL: [Self; 2] = [Self::Builder, Self::Moderator];
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.name() == name)
+    }
 
     pub(crate) const fn name(self) -> &'static str {
         match self {

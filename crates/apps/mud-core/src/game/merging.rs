@@ -12,7 +12,8 @@ use crate::game::bank::{Deal, Pending};
 use crate::game::login::span;
 use crate::game::{Game, Shown};
 use crate::paint::bad;
-use crate::records::{Audience, Beat, Character, PREFIX, Presence, Talk, decode};
+use crate::records::{Audience, Beat, Character, Location, PREFIX, Presence, Talk, decode};
+use crate::standing::Standing;
 use crate::world::{Place, Room, Thing};
 
 /// Room messages older than this are dropped.
@@ -44,9 +45,10 @@ impl Game {
             }
             Some(("person", who)) => self.set_character(who, decode(value)),
             Some(("here", who)) => self.see_presence(who, decode(value)),
-            Some(("standing", who)) => {
-                self.people.entry(who.to_owned()).or_default().standing =
-                    decode(value).unwrap_or_default();
+            Some(("location", who)) => self.see_location(who, decode(value)),
+            Some((kind, who)) if Standing::has_kind(kind) => {
+                let person = self.people.entry(who.to_owned()).or_default();
+                person.standing.apply(kind, value);
                 if self.is_open {
                     self.enforce_ban(who);
                 }
@@ -118,13 +120,16 @@ impl Game {
     }
 
     fn set_character(&mut self, who: &str, character: Option<Character>) {
-        let Some(character) = character else {
+        let Some(mut character) = character else {
             return;
         };
         if !self.is_registered(who) {
             self.index_name(who);
         }
         let person = self.people.entry(who.to_owned()).or_default();
+        if let Some(location) = &person.location {
+            character.room.clone_from(&location.room);
+        }
         if person.character == character {
             return;
         }
@@ -132,6 +137,33 @@ impl Game {
         if person.presence.is_some() {
             let room = person.character.room.clone();
             self.place(who, Some(room));
+        }
+    }
+
+    /// A connected player follows only a later move in another region.
+    fn see_location(&mut self, who: &str, location: Option<Location>) {
+        let Some(location) = location else {
+            return;
+        };
+        let person = self.people.entry(who.to_owned()).or_default();
+        let is_connected = person.session.is_some();
+        let known_ms = person.location.as_ref().map_or(0, |it| it.at_ms);
+        if is_connected && location.at_ms <= known_ms {
+            return;
+        }
+        let room = person.location.insert(location).room.clone();
+        if person.character.room == room {
+            return;
+        }
+        person.character.room.clone_from(&room);
+        if person.presence.is_some() {
+            self.place(who, Some(room));
+        }
+        if is_connected {
+            self.stop_work(who);
+            self.tell(who, "You are where you last went in another region.");
+            self.look_around(who);
+            self.update(who);
         }
     }
 

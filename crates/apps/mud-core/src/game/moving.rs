@@ -102,7 +102,7 @@ impl Game {
             to.clone_into(&mut character.room);
         }
         self.place(who, Some(to.to_owned()));
-        self.save(who);
+        self.save_location(who);
     }
 
     /// `home`

@@ -5,7 +5,8 @@ use core::time::Duration;
 use crate::game::Game;
 use crate::game::login::span;
 use crate::paint::{bad, exit, good, person, title};
-use crate::records::{Audience, Role, Standing, encode, key};
+use crate::records::{Audience, Role, encode, key};
+use crate::standing::{BAN, MUTE, Sanction};
 use crate::words::first;
 
 /// The longest mute or ban: a year.
@@ -14,7 +15,7 @@ const MINUTES_MAX: u64 = 525_600;
 impl Game {
     /// Whether a player has a role. Administrators have all.
     pub(super) fn has_role(&self, who: &str, role: Role) -> bool {
-        let has = |it: &super::Person| it.standing.roles.contains(&role);
+        let has = |it: &super::Person| it.standing.has(role);
         self.is_admin(who) || self.people.get(who).is_some_and(has)
     }
 
@@ -41,12 +42,20 @@ impl Game {
         found
     }
 
-    fn set_standing(&mut self, who: &str, change: impl FnOnce(&mut Standing)) {
+    fn set_standing(&mut self, who: &str, kind: &str, record: String) {
         if let Some(it) = self.people.get_mut(who) {
-            change(&mut it.standing);
-            let record = encode(&it.standing);
-            self.keep(key("standing", who), Some(record));
+            it.standing.apply(kind, Some(record.as_bytes()));
+            self.keep(key(kind, who), Some(record));
         }
+    }
+
+    /// The record of a sanction by `who` that starts now.
+    fn sanction(&self, who: &str, minutes: u64, why: &str) -> String {
+        encode(&Sanction {
+            until_ms: self.now_ms() + minutes * 60_000,
+            by: self.name_of(who),
+            why: why.to_owned(),
+        })
     }
 
     /// Reads `WHO MINUTES WHY`.
@@ -74,11 +83,7 @@ impl Game {
         let Some((other, minutes, why)) = self.sentence(who, rest, "mute bob 10 shouting") else {
             return;
         };
-        let (until, by) = (self.now_ms() + minutes * 60_000, self.name_of(who));
-        self.set_standing(&other, |standing| {
-            standing.muted_until_ms = until;
-            (standing.by, standing.why) = (by, why.clone());
-        });
+        self.set_standing(&other, MUTE, self.sanction(who, minutes, &why));
         let name = person(&self.name_of(&other));
         if minutes == 0 {
             self.tell(&other, "You may speak again.");
@@ -127,11 +132,7 @@ impl Game {
         if minutes > 0 && self.is_admin(&other) {
             return self.tell(who, bad("An administrator cannot be banned."));
         }
-        let (until, by) = (self.now_ms() + minutes * 60_000, self.name_of(who));
-        self.set_standing(&other, |standing| {
-            standing.banned_until_ms = until;
-            (standing.by, standing.why) = (by, why);
-        });
+        self.set_standing(&other, BAN, self.sanction(who, minutes, &why));
         let name = person(&self.name_of(&other));
         if minutes == 0 {
             return self.tell(who, format!("{name} may come in again."));
@@ -144,10 +145,10 @@ impl Game {
     /// The remaining time and the reason of a player's ban, as text. Administrators are exempt: a
     /// region with another `--admin` list may have banned one.
     pub(super) fn ban_of(&self, who: &str) -> Option<String> {
-        let standing = &self.people.get(who)?.standing;
-        let left = Duration::from_millis(standing.banned_until_ms.saturating_sub(self.now_ms()));
+        let (until_ms, why) = self.people.get(who)?.standing.ban();
+        let left = Duration::from_millis(until_ms.saturating_sub(self.now_ms()));
         let is_banned = !left.is_zero() && !self.is_admin(who);
-        is_banned.then(|| format!("{}: {}", span(left), standing.why))
+        is_banned.then(|| format!("{}: {why}", span(left)))
     }
 
     /// Disconnects a player who is banned and in this region.
@@ -202,8 +203,7 @@ impl Game {
             return;
         };
         let (role, on) = first(rest);
-        let found = Role::ALL.into_iter().find(|it| it.name() == role);
-        let (Some(role), "on" | "off") = (found, on) else {
+        let (Some(role), "on" | "off") = (Role::named(role), on) else {
             return self.tell(who, format!("Which role, on or off? {}", exit(usage)));
         };
         if !self.is_admin(who) {
@@ -212,13 +212,7 @@ impl Game {
                 "Only an administrator can do that: see --admin of the server.",
             );
         }
-        self.set_standing(&other, |standing| {
-            if on == "on" {
-                standing.roles.insert(role);
-            } else {
-                standing.roles.remove(&role);
-            }
-        });
+        self.set_standing(&other, role.name(), encode(&(on == "on")));
         let name = person(&self.name_of(&other));
         let text = if on == "on" { "is" } else { "is no longer" };
         self.tell(who, format!("{name} {text} a {}.", role.name()));

@@ -21,10 +21,11 @@ impl Game {
         let Some(standing) = self.people.get(who).map(|person| &person.standing) else {
             return false;
         };
-        let left = standing.muted_until_ms.saturating_sub(self.now_ms());
+        let (until_ms, why) = standing.mute();
+        let left = until_ms.saturating_sub(self.now_ms());
         if left > 0 {
             let left = span(Duration::from_millis(left));
-            let text = format!("You can't say anything for {left}: {}", standing.why);
+            let text = format!("You can't say anything for {left}: {why}");
             self.tell(who, bad(&text));
         }
         left == 0

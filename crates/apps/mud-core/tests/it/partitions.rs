@@ -62,7 +62,7 @@ fn a_quest_lost_in_the_merge_does_not_pay_again() {
     let mut stage = partitioned(OLD_GATES, "look");
     play(&mut stage, "bob", &format!("{ROBOT};quit"));
     sign_in(&mut stage, "bob", 1);
-    play(&mut stage, "bob", "east;west");
+    play(&mut stage, "bob", "east;west;settings brief on");
     stage.heal();
     expect(
         &mut stage,
@@ -226,7 +226,7 @@ fn a_ban_disconnects_a_player_in_another_region_when_it_arrives() {
         assert!(stage.regions[1].game.is_connected("bob"));
         if arrives_during_restart {
             let mut records = stage.regions[0].store.clone();
-            records.retain(|key, _| key.contains("standing/"));
+            records.retain(|key, _| key.contains("ban/"));
             stage.regions[1].store.extend(records);
             stage.hand_over(1, true);
         } else {
@@ -257,9 +257,7 @@ fn an_administrator_cannot_be_banned() {
     // A region with other administrators can store such a ban.
     play(&mut stage, "ann", "ban bob 5 coup");
     let mut records = stage.regions[0].store.iter();
-    let (key, (_, ban)) = records
-        .find(|(key, _)| key.contains("standing/bob"))
-        .unwrap();
+    let (key, (_, ban)) = records.find(|(key, _)| key.contains("ban/bob")).unwrap();
     let (key, ban) = (key.replace("bob", "ann"), ban.clone().unwrap());
     stage.regions[0]
         .game
@@ -347,4 +345,45 @@ fn a_shared_account_does_not_open_a_namesake() {
     play(&mut stage, "first", "eve@us;secret1");
     assert!(stage.regions[1].game.is_connected("eve@eu"));
     assert!(!stage.regions[1].game.is_connected("eve@us"));
+}
+
+#[test]
+fn a_move_across_a_partition_keeps_the_goods_that_were_bought() {
+    for quits in [false, true] {
+        let mut stage = partitioned(OLD_GATES, "quit");
+        stage.accounts.insert("bob@eu".to_owned(), 100);
+        sign_in(&mut stage, "bob", 0);
+        expect(&mut stage, "bob", "down;down;buy cpu 2;quit", "You buy 2");
+        sign_in(&mut stage, "bob", 1);
+        play(&mut stage, "bob", "east");
+        let room = stage.regions[1].game.place_of("bob").map(str::to_owned);
+        if quits {
+            play(&mut stage, "bob", "quit");
+        }
+        stage.heal();
+        if quits {
+            sign_in(&mut stage, "bob", 1);
+        }
+        expect(&mut stage, "bob", "i", "Computers: 3 cpu.");
+        for region in &stage.regions {
+            assert_eq!(region.game.place_of("bob"), room.as_deref());
+        }
+    }
+}
+
+#[test]
+fn a_mute_across_a_partition_does_not_undo_a_ban() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    sign_up(&mut stage, "ann");
+    sign_up(&mut stage, "bob");
+    play(&mut stage, "bob", "quit");
+    stage.direct("the regions are cut off");
+    play(&mut stage, "ann", "ban bob 60 cheating;quit");
+    sign_in(&mut stage, "ann", 1);
+    play(&mut stage, "ann", "mute bob 5 shouting");
+    stage.heal();
+    for at in [0, 1] {
+        stage.connect("bob", at);
+        expect(&mut stage, "bob", "bob;secret1", ": cheating");
+    }
 }
