@@ -92,7 +92,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// A fifth of the requests: to see that it works, not to compare. Of `all`: two rounds at
-    /// full size, about ten minutes.
+    /// full size.
     #[arg(long)]
     quick: bool,
     /// Of `all`: only these benchmarks.
