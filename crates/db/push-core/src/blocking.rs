@@ -99,7 +99,7 @@ impl BlockingCommand {
             Wanted::List => (const { Op::named("llen") }, None),
             Wanted::SortedSet => (const { Op::named("zcard") }, None),
             Wanted::Group(name) if self.has_waited => {
-                (Op::named("stream.has-undelivered"), Some(&**name))
+                (Op::named("stream.undelivered"), Some(&**name))
             }
             Wanted::Entries if self.args[self.keys.end..].iter().any(|id| id == "$") => {
                 (Op::named("stream.last-id"), None)

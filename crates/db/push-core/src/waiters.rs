@@ -35,7 +35,7 @@ impl Wanted {
     /// Whether a probe counts the elements, of which each client takes its own.
     #[must_use]
     pub const fn is_counted(&self) -> bool {
-        matches!(self, Self::List | Self::SortedSet)
+        !matches!(self, Self::Entries)
     }
 }
 
@@ -179,8 +179,8 @@ impl WaitQueues {
         waiter.keys.iter().zip(available).position(may_take)
     }
 
-    /// Whether another waiter is ahead of this one for the elements of a list or sorted set. A
-    /// change of that key does not wake this one.
+    /// Whether another waiter is ahead of this one for the same elements. A change of their key
+    /// does not wake this one.
     #[must_use]
     pub fn is_behind(&self, ticket: Ticket) -> bool {
         let Some(Waiter { wanted, keys, .. }) = self.waiters.get(&ticket) else {

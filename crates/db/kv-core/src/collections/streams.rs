@@ -49,7 +49,7 @@ pub(super) const OPS: &[Op] = &[
     Op::free(622, "xackdel", -6, delete::xackdel),
     // Used by blocking reads; clients cannot send them.
     Op::read(690, "stream.last-id", 2, read::last_id),
-    Op::read(691, "stream.has-undelivered", 3, read::has_undelivered),
+    Op::read(691, "stream.undelivered", 3, read::undelivered),
 ];
 
 fn text(argument: &[u8]) -> std::borrow::Cow<'_, str> {

@@ -288,14 +288,10 @@ pub(super) fn last_id(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Ou
     Ok(())
 }
 
-/// `key group`: replies with 1 if `XREADGROUP` would deliver a new entry, or fails as it would.
-pub(super) fn has_undelivered(
-    keyspace: &mut Keyspace<'_>,
-    args: &Args<'_>,
-    out: &mut Output,
-) -> Done {
+/// `key group`: counts the new entries that `XREADGROUP` could deliver, or fails as it would.
+pub(super) fn undelivered(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let (mut stream, group) = open_group(keyspace, args[1], args[2])?;
     let ranks = stream.ranks_after(group.delivered_id)?;
-    out.integer((!ranks.is_empty()).into());
+    out.count(ranks.end.saturating_sub(ranks.start));
     Ok(())
 }

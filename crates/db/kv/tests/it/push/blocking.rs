@@ -108,6 +108,21 @@ async fn a_client_does_not_time_out_while_its_element_waits_behind_another_clien
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_times_out_behind_another_takes_an_entry_that_remains() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    client.write("XGROUP CREATE s g $ MKSTREAM").await;
+    let handle = site.cluster.handle(n(1));
+    let mut first = (handle.database()).wait_for(Wanted::Group("g".into()), vec!["s".into()]);
+    first.block().await;
+    let read = "XREADGROUP GROUP g c COUNT 1 BLOCK 3000 STREAMS s >";
+    let mut consumer = blocked(&site, n(1), read).await;
+    client.send("XADD s 1-0 f v\nXADD s 2-0 f v").await;
+    client.expect(&["1-0", "2-0"]).await;
+    assert_eq!(consumer.next().await, "[[s [[1-0 [f v]]]]]");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_behind_another_times_out_without_a_quorum() {
     let mut site = Site::of(3).await;
     site.connect(n(1)).await.write("SET ready yes").await;
