@@ -36,6 +36,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// A client that has closed its sending side is still served if the first probe is this quick.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
+/// How many of a command's first keys are probed on their own if its keys cannot all be read.
+const FALLBACK_KEYS_MAX: usize = 16;
+
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
 struct Wait {
     frontend: Arc<Frontend>,
@@ -242,15 +245,36 @@ impl Wait {
 
     /// Reads what the keys hold, and chooses one.
     async fn probe(&mut self) -> Probed {
-        let Some(reads) = self.blocking.probe() else {
+        let keys = self.blocking.keys().len();
+        let probed = self.probe_first(keys).await;
+        let is_sharded = self.frontend.handle.database().is_sharded();
+        if probed.is_err() && is_sharded && self.blocking.wanted().is_counted() {
+            // An unavailable group does not matter to the keys that take priority over its own.
+            for count in (1..keys).take(FALLBACK_KEYS_MAX) {
+                match self.probe_first(count).await {
+                    Ok(Step::Wait) => {}
+                    Ok(step) => return Ok(step),
+                    Err(_) => break,
+                }
+            }
+        }
+        probed
+    }
+
+    /// The same for only this many of the keys.
+    async fn probe_first(&mut self, count: usize) -> Probed {
+        let Some(mut reads) = self.blocking.probe() else {
             return Ok(Step::Take(None));
         };
+        reads.truncate(count);
         let (replies, is_atomic) = self.read(reads).await?;
         let available = match self.blocking.probed(replies) {
             Ok(available) => available,
             Err(reply) => return Ok(Step::Reply(reply)),
         };
-        self.overtime.probed(self.waiting.prospect(&available));
+        if count == self.blocking.keys().len() {
+            self.overtime.probed(self.waiting.prospect(&available));
+        }
         let Some(mut chosen) = self.waiting.choose(&available) else {
             return Ok(Step::Wait);
         };

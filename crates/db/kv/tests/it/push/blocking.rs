@@ -134,6 +134,21 @@ async fn a_client_behind_another_times_out_without_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_without_a_quorum_does_not_block_the_keys_before_its_own() {
+    let mut site = Site::sharded().await;
+    let [a, _, c] = site.key_per_group().await;
+    let mut first = blocked(&site, n(1), &format!("BLPOP {a} {c} 0")).await;
+    let mut second = blocked(&site, n(2), &format!("BLPOP {a} 0")).await;
+    // The third group has only two replicas.
+    site.kill(n(3));
+    let mut producer = site.connect(n(1)).await;
+    producer.write(&format!("RPUSH {a} job job")).await;
+    for waiter in [&mut first, &mut second] {
+        assert_eq!(waiter.next().await, format!("[{a} job]"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_queue_on_keys_of_several_groups_is_served_past_its_timeouts() {
     const WORKERS: usize = 30;
     let site = Site::sharded().await;
