@@ -598,12 +598,13 @@ impl<T: Table> Table for Recorded<'_, T> {
     }
 
     fn clear(&mut self) -> Result<(), Self::Error> {
+        let has_keys = self.table.count() > 0 || !self.changes.late.is_empty();
         self.table.clear()?;
         self.changes.touch_all(&SlotSet::all());
         let served = self.changes.served.as_ref();
         if served.is_none_or(|served| served.len() == usize::from(SLOT_COUNT)) {
             self.changes.push(Change::Cleared);
-        } else {
+        } else if has_keys {
             // Other groups still have their keys, so report a gap instead of a clear.
             self.changes.is_lost = true;
         }

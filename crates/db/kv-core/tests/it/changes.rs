@@ -169,7 +169,11 @@ fn changes_are_reported_by_the_group_that_serves_the_slot() {
     to.tick(900);
     assert_eq!(to.told(), ["key expired (1)"]);
     assert_eq!(from.told(), [""; 0]);
+    // A flush of an empty group is no change.
+    to.apply(&Command::Clear);
     assert_eq!(to.changes.each_mut().map(Recording::take_lost), [false; 2]);
+    to.put("key", "again");
+    assert_eq!(to.told().len(), 1);
     // Other groups still have keys.
     to.apply(&Command::Clear);
     assert_eq!(to.changes.each_mut().map(Recording::take_lost), [true; 2]);

@@ -115,7 +115,7 @@ async fn a_consumer_that_times_out_behind_another_takes_an_entry_that_remains() 
     let handle = site.cluster.handle(n(1));
     let mut first = (handle.database()).wait_for(Wanted::Group("g".into()), vec!["s".into()]);
     first.block().await;
-    let read = "XREADGROUP GROUP g c COUNT 1 BLOCK 3000 STREAMS s >";
+    let read = "XREADGROUP GROUP g c COUNT 1 BLOCK 5000 STREAMS s >";
     let mut consumer = blocked(&site, n(1), read).await;
     client.send("XADD s 1-0 f v\nXADD s 2-0 f v").await;
     client.expect(&["1-0", "2-0"]).await;
