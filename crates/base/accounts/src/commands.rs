@@ -182,7 +182,8 @@ const WRITES_ONLY: &str = "append del expire expireat mset msetnx persist pexpir
     setex setnx setrange unlink geoadd hdel hmset hset hsetnx linsert lpush lpushx lrem lset ltrim \
     pfadd restore rpush rpushx sadd srem xack xadd xautoclaim xclaim xdel xgroup|create \
     xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|setid xsetid xtrim zadd zrem \
-    zremrangebylex zremrangebyrank zremrangebyscore";
+    zremrangebylex zremrangebyrank zremrangebyscore delex hexpire hexpireat hpersist hpexpire \
+    hpexpireat hsetex msetex xackdel xdelex";
 
 /// Commands that reveal only a key's existence or metadata.
 const LOOKS_ONLY: &str = "exists memory|usage object|encoding object|freq object|idletime object|refcount \

@@ -83,3 +83,18 @@ async fn the_patterns_of_sort_need_permission_to_read_every_key() {
     );
     node.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_may_only_write_can_set_and_expire_hash_fields() {
+    let node = Frontends::open().await;
+    expect(
+        &mut node.connect(),
+        "ACL SETUSER writer on nopass %W~* +@all => +OK
+         AUTH writer any => +OK
+         HSETEX h FIELDS 1 f v => :1
+         HEXPIRE h 100 FIELDS 1 f => *1 :1
+         HPERSIST h FIELDS 1 f => *1 :1
+         HGETEX h FIELDS 1 f => -NOPERM No permissions to access a key",
+    );
+    node.close().await;
+}
