@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt as _};
+use object_store::{GetOptions, ObjectStore};
 use tokio::runtime::Runtime;
 use tokio::task::AbortHandle;
 
@@ -168,17 +168,41 @@ pub(crate) fn failure(what: &'static str) -> object_store::Error {
     }
 }
 
+/// The version of an object that all ranges of one read must come from.
+#[derive(Clone, Debug)]
+pub struct Version {
+    len: Option<u64>,
+    /// The ETag of the first response.
+    tag: Arc<OnceLock<Option<String>>>,
+}
+
+impl Version {
+    /// The version that the first response has. It must be of this length, if one is given.
+    #[must_use]
+    pub fn new(len: Option<u64>) -> Self {
+        let tag = Arc::default();
+        Self { len, tag }
+    }
+}
+
 /// Starts fetching a range of an object.
 pub fn fetch(
     runtime: &Runtime,
     store: &Arc<dyn ObjectStore>,
     path: &Path,
+    version: &Version,
     range: Range<u64>,
 ) -> Pending<Bytes> {
-    let (store, path) = (Arc::clone(store), path.clone());
+    let (store, path, version) = (Arc::clone(store), path.clone(), version.clone());
     Pending::start(runtime, async move {
         let len = range.end - range.start;
-        let bytes = store.get_range(&path, range).await?;
+        let options = GetOptions::new().with_range(Some(range));
+        let found = store.get_opts(&path, options).await?;
+        let tag = version.tag.get_or_init(|| found.meta.e_tag.clone());
+        if *tag != found.meta.e_tag || version.len.is_some_and(|it| it != found.meta.size) {
+            return Err(failure("the object has changed since it was opened"));
+        }
+        let bytes = found.bytes().await?;
         if bytes.len() as u64 == len {
             return Ok(bytes);
         }
@@ -192,6 +216,7 @@ pub struct ObjectReader {
     store: Arc<dyn ObjectStore>,
     runtime: &'static Runtime,
     path: Path,
+    version: Version,
     /// The range that has not been requested yet.
     rest: Range<u64>,
     ahead: Option<Pending<Bytes>>,
@@ -204,12 +229,14 @@ impl ObjectReader {
         runtime: &'static Runtime,
         store: Arc<dyn ObjectStore>,
         path: Path,
+        version: Version,
         range: Range<u64>,
     ) -> Self {
         let mut reader = Self {
             store,
             runtime,
             path,
+            version,
             rest: range,
             ahead: None,
             bytes: Bytes::new(),
@@ -225,7 +252,13 @@ impl ObjectReader {
         }
         let range = self.rest.start..self.rest.end.min(self.rest.start + RANGE_BYTES);
         self.rest.start = range.end;
-        self.ahead = Some(fetch(self.runtime, &self.store, &self.path, range));
+        self.ahead = Some(fetch(
+            self.runtime,
+            &self.store,
+            &self.path,
+            &self.version,
+            range,
+        ));
     }
 }
 
@@ -246,7 +279,24 @@ impl Read for ObjectReader {
 
 #[cfg(test)]
 mod tests {
+    use object_store::ObjectStoreExt as _;
+
     use super::*;
+
+    #[test]
+    fn ranges_of_different_versions_are_not_combined() {
+        let store: Arc<dyn ObjectStore> = Arc::new(object_store::memory::InMemory::new());
+        let (runtime, path) = (runtime().unwrap(), Path::from("a"));
+        let put = |text: &'static str| runtime.block_on(store.put(&path, text.into())).unwrap();
+        let get = |version: &Version| fetch(runtime, &store, &path, version, 0..2).wait().ok();
+        let opened = Version::new(None);
+        put("old");
+        assert_eq!(get(&opened).unwrap(), "ol");
+        put("new");
+        assert_eq!(get(&opened), None);
+        assert_eq!(get(&Version::new(Some(3))).unwrap(), "ne");
+        assert_eq!(get(&Version::new(Some(2))), None);
+    }
 
     #[test]
     fn urls_are_taken_apart() {

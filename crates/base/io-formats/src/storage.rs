@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub use disk::make_directory;
 pub use error::StorageError;
 #[cfg(feature = "objects")]
-pub use objects::{Upload, explain, in_memory};
+pub use objects::{Upload, explain, explained, in_memory};
 
 use crate::progress::{Cancel, Progress};
 use directory::Directory;

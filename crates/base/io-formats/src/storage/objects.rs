@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use tokio_stream::StreamExt as _;
 
 use crate::limits;
-use crate::objects::{ObjectReader, Pending, connect, runtime, split_url};
+use crate::objects::{ObjectReader, Pending, Version, connect, runtime, split_url};
 use crate::progress::{Cancel, Progress};
 use crate::storage::{Created, Move, Storage, StorageError};
 
@@ -24,7 +24,7 @@ mod answers;
 mod copy;
 mod upload;
 
-pub use answers::explain;
+pub use answers::{explain, explained};
 use copy::{Copy, copy_all};
 pub use upload::Upload;
 
@@ -126,7 +126,8 @@ impl Objects {
 
     fn reader(&self, name: &str, len: u64) -> Box<dyn Read> {
         let (store, key) = (Arc::clone(&self.store), self.key(name));
-        Box::new(ObjectReader::new(self.runtime, store, key, 0..len))
+        let reader = ObjectReader::new(self.runtime, store, key, Version::new(Some(len)), 0..len);
+        explained(&self.location, reader)
     }
 
     fn put(&self, name: &str, content: Vec<u8>) -> Result<(), StorageError> {

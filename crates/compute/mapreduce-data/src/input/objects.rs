@@ -12,8 +12,8 @@ use tokio_stream::StreamExt as _;
 use {crate::objects::fetch, bytes::Bytes};
 
 use crate::error::InputError;
-use crate::objects::{self, ObjectReader, Pending};
-use crate::storage::{StorageError, explain};
+use crate::objects::{self, ObjectReader, Pending, Version};
+use crate::storage::{StorageError, explain, explained};
 
 /// The objects that a URL names, with their lengths, in the order of their names: one object, all
 /// under a prefix, or those that match a pattern.
@@ -164,6 +164,7 @@ pub(super) struct Windows {
     runtime: &'static Runtime,
     path: Path,
     len: u64,
+    version: Version,
     /// An LRU cache of windows by number; the most recent is last.
     kept: std::sync::Mutex<std::collections::VecDeque<(u64, Bytes)>>,
 }
@@ -183,6 +184,7 @@ impl Windows {
             runtime: runtime(location)?,
             path: parse(location, key)?,
             len,
+            version: Version::new(Some(len)),
             kept: std::sync::Mutex::default(),
         })
     }
@@ -218,37 +220,30 @@ impl Windows {
     fn fetch(&self, number: u64) -> io::Result<Bytes> {
         let start = number * Self::BYTES;
         let range = start..self.len.min(start + Self::BYTES);
-        fetch(self.runtime, &self.store, &self.path, range)
+        fetch(self.runtime, &self.store, &self.path, &self.version, range)
             .wait()
             .map_err(|error| io::Error::other(explain(&self.location, &error)))
     }
 }
 
-/// The bytes of an object from `start` to `end`.
-pub(super) fn open(location: &str, start: u64, end: u64) -> Result<Box<dyn Read>, InputError> {
+/// The bytes of an object from `start` to `end`. Reading fails unless it has the length `planned`.
+pub(super) fn open(
+    location: &str,
+    start: u64,
+    end: u64,
+    planned: Option<u64>,
+) -> Result<Box<dyn Read>, InputError> {
     let (base, key) = split_url(location)?;
     let (store, path) = (connect(base)?, parse(location, key)?);
     let range = start..end.max(start);
-    let reader = ObjectReader::new(runtime(location)?, store, path, range);
-    let location = location.to_owned();
-    Ok(Box::new(Explained { location, reader }))
-}
-
-/// A reader whose errors are classified as [`StorageError`]s.
-struct Explained {
-    location: String,
-    reader: ObjectReader,
-}
-
-impl Read for Explained {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.reader
-            .read(into)
-            .map_err(|error| match error.downcast() {
-                Ok(error) => io::Error::other(explain(&self.location, &error)),
-                Err(error) => error,
-            })
-    }
+    let reader = ObjectReader::new(
+        runtime(location)?,
+        store,
+        path,
+        Version::new(planned),
+        range,
+    );
+    Ok(explained(location, reader))
 }
 
 fn split_url(location: &str) -> Result<(&str, &str), InputError> {

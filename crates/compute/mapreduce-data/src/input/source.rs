@@ -24,7 +24,7 @@ pub(crate) fn open(split: &Split, start: u64) -> Result<Box<dyn Read>, InputErro
 pub(super) fn open_stored(split: &Split, start: u64) -> Result<Box<dyn Read>, InputError> {
     let location = &split.location;
     if is_url(location) {
-        return open_object(location, start, split.file_len);
+        return open_object(location, start, split.file_len, Some(split.file_len));
     }
     let mut file = open_file(location, split.file_len)?;
     if start > 0 {
@@ -54,7 +54,7 @@ pub(super) fn open_file(location: &str, planned: u64) -> Result<File, InputError
 /// When it can't be opened, or a file is shorter than that.
 pub fn open_range(location: &str, range: Range<u64>) -> Result<Box<dyn Read>, InputError> {
     if is_url(location) {
-        return open_object(location, range.start, range.end);
+        return open_object(location, range.start, range.end, None);
     }
     let mut file = open_file(location, range.end)?;
     let failed = |error| InputError::io(location, error);
@@ -85,12 +85,22 @@ pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<(Column, Option<u32>)
 }
 
 #[cfg(feature = "objects")]
-fn open_object(location: &str, start: u64, end: u64) -> Result<Box<dyn Read>, InputError> {
-    super::objects::open(location, start, end)
+fn open_object(
+    location: &str,
+    start: u64,
+    end: u64,
+    planned: Option<u64>,
+) -> Result<Box<dyn Read>, InputError> {
+    super::objects::open(location, start, end, planned)
 }
 
 #[cfg(not(feature = "objects"))]
-fn open_object(location: &str, _: u64, _: u64) -> Result<Box<dyn Read>, InputError> {
+fn open_object(
+    location: &str,
+    _: u64,
+    _: u64,
+    _: Option<u64>,
+) -> Result<Box<dyn Read>, InputError> {
     Err(no_objects(location))
 }
 

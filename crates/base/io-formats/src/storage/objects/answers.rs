@@ -1,9 +1,12 @@
 //! Classifies the object store library's multi-line errors into short ones by cause.
 
+use std::io::{self, Read};
+
 use object_store::Error;
 use object_store::client::HttpError;
 use stdx::error::chain;
 
+use crate::objects::ObjectReader;
 use crate::storage::StorageError;
 
 /// The text that precedes the HTTP status in the library's errors.
@@ -38,6 +41,30 @@ pub fn explain(location: &str, error: &Error) -> StorageError {
         Some(408 | 429 | 500..) => StorageError::Away { location, reason },
         None if is_network(error) => StorageError::Away { location, reason },
         _ => StorageError::Failed { location, reason },
+    }
+}
+
+/// Classifies the errors of a reader of the object at `location`.
+#[must_use]
+pub fn explained(location: &str, reader: ObjectReader) -> Box<dyn Read> {
+    let location = location.to_owned();
+    Box::new(Explained { location, reader })
+}
+
+/// A reader whose errors are classified as [`StorageError`]s.
+struct Explained {
+    location: String,
+    reader: ObjectReader,
+}
+
+impl Read for Explained {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.reader
+            .read(into)
+            .map_err(|error| match error.downcast() {
+                Ok(error) => io::Error::other(explain(&self.location, &error)),
+                Err(error) => error,
+            })
     }
 }
 
