@@ -3,6 +3,7 @@
 import json
 import os
 import pickle
+import re
 import shlex
 import shutil
 import subprocess
@@ -32,6 +33,8 @@ class Result:
 
     def __init__(self, location: Location) -> None:
         self.location = os.fspath(location)
+        if re.match("(s3|gs|az):/[^/]", self.location):
+            raise ValueError(f"{self.location}: pass a URL as a string, because a Path drops a /")
         if "://" not in self.location:
             self.location = os.path.abspath(os.path.expanduser(self.location))
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
@@ -53,6 +56,8 @@ class Result:
     def _metadata(self, name: str) -> Any:
         if "://" in self.location:
             raise KontikiError(f"{self.location} is in an object store: read it with its client")
+        if not Path(self.location, "_SUCCESS").exists():
+            raise KontikiError(f"{self.location} has no _SUCCESS: it is not a finished output")
         return json.loads(Path(self.location, "_kontiki", name).read_bytes())
 
 
@@ -162,7 +167,7 @@ def mapreduce(
 
 def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:
     with subprocess.Popen(
-        [program(), "mr", "run", *arguments],
+        [program(), "mr", "run", "--stop-with-parent", *arguments],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -188,6 +193,9 @@ def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:
         if not keeps_output and lines and lines[-1].startswith(_DETAILS):
             # The files that it names are removed with the temporary directory.
             lines[-1] = "hint: pass output= to keep the job's history and logs"
-        start = next((at for at, line in enumerate(lines) if line.startswith("error: ")), 0)
-        message = "".join(lines[start:]).strip().removeprefix("error: ")
-        raise KontikiError(message or f"kontiki ended with status {process.returncode}")
+        start = next((at for at, line in enumerate(lines) if line.startswith("error: ")), None)
+        if start is None:
+            code = process.returncode
+            how = f"was killed by signal {-code}" if code < 0 else f"ended with status {code}"
+            lines.insert(0, f"kontiki {how}\n")
+        raise KontikiError("".join(lines[start:]).strip().removeprefix("error: "))

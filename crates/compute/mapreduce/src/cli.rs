@@ -1,10 +1,16 @@
 //! The command line of the compute engine, for `kontiki mr` and for binaries with jobs in Rust.
-#![expect(clippy::print_stderr, reason = "the command line owns the terminal")]
 
 /// Prints a line. A closed pipe, as after `head`, is not an error: the job continues.
 macro_rules! say {
     ($($text:tt)*) => {
         crate::cli::print(format_args!($($text)*))
+    };
+}
+
+/// Prints a line to standard error. If that is closed, the job still ends with its cleanup.
+macro_rules! note {
+    ($($text:tt)*) => {
+        crate::cli::print_note(format_args!($($text)*))
     };
 }
 
@@ -175,9 +181,9 @@ pub fn main(registry: Registry) -> ExitCode {
     match start(binary.mr, program) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("error: {}", error.line());
+            note!("error: {}", error.line());
             if let Some(hint) = advice(&error) {
-                eprintln!("hint: {hint}");
+                note!("hint: {hint}");
             }
             ExitCode::from(2)
         }
@@ -197,6 +203,7 @@ fn start(args: MrArgs, program: Program) -> Result<ExitCode, Error> {
         .compact()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
+        .log_internal_errors(false)
         .try_init()
         .context("cannot start logging")?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -213,8 +220,13 @@ fn print(line: core::fmt::Arguments<'_>) {
     if let Err(error) = writeln!(std::io::stdout(), "{line}")
         && error.kind() != std::io::ErrorKind::BrokenPipe
     {
-        eprintln!("error: cannot print: {error}");
+        note!("error: cannot print: {error}");
     }
+}
+
+fn print_note(line: core::fmt::Arguments<'_>) {
+    // There is nowhere to report a failure.
+    let _unseen = writeln!(std::io::stderr(), "{line}");
 }
 
 /// Makes a path absolute, so that every process resolves it alike.

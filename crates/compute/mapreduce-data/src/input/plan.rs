@@ -1,5 +1,6 @@
 //! Finding inputs and cutting them into splits.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::Path;
 use std::{fs, io};
@@ -58,7 +59,31 @@ pub fn find_inputs(inputs: &[String]) -> Result<Vec<Found>, InputError> {
     for (input, location) in (0_u32..).zip(inputs.iter().filter(is_data)) {
         find(input, location, &mut found)?;
     }
+    let outputs = found.iter().filter_map(output_of);
+    let outputs: BTreeSet<&str> = outputs.map(|(_, directory)| directory).collect();
+    outputs.into_iter().try_for_each(check_finished)?;
     Ok(found)
+}
+
+/// The input and the directory, with its final slash, of a file that is named like a job's output.
+fn output_of(file: &Found) -> Option<(u32, &str)> {
+    let (directory, name) = file.location.rsplit_once("mr-out-")?;
+    (!name.contains('/')).then_some((file.input, directory))
+}
+
+/// Refuses the output of a job that stopped while it renamed its files: some are missing, or belong
+/// to the result that it was replacing. A reader may lack permission to check that.
+fn check_finished(directory: &str) -> Result<(), InputError> {
+    let len = |name: &str| len_now(&format!("{directory}{name}"));
+    if matches!(len("_SUCCESS"), Ok(None)) && matches!(len("_kontiki/manifest.json"), Ok(Some(_))) {
+        return Err(InputError::Unsupported {
+            location: format!("{directory}mr-out-*"),
+            reason: "it has no _SUCCESS, so its job has not finished publishing it: wait for that \
+                     job, or run it again with --overwrite"
+                .to_owned(),
+        });
+    }
+    Ok(())
 }
 
 /// The current size of a file or object that was found earlier; `None` if it is gone.
@@ -98,10 +123,6 @@ pub(crate) fn plan_in_waves(
 /// Puts the files of a job's output in the order of their numbers. By name, `mr-out-10` precedes
 /// `mr-out-2`, and the next job would lose the order of the rows.
 fn order_parts(found: &mut [Found]) {
-    fn output_of(file: &Found) -> Option<(u32, &str)> {
-        let (directory, name) = file.location.rsplit_once("mr-out-")?;
-        (!name.contains('/')).then_some((file.input, directory))
-    }
     let is_same = |a: &Found, b: &Found| output_of(a).is_some_and(|a| Some(a) == output_of(b));
     for parts in found.chunk_by_mut(is_same) {
         parts.sort_by_key(|part| part.location.len());

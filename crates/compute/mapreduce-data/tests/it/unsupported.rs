@@ -82,3 +82,19 @@ fn metadata_next_to_an_output_is_not_input() {
         "asked for by name"
     );
 }
+
+#[test]
+fn the_output_of_a_job_that_stopped_while_publishing_is_refused() {
+    let world = World::new();
+    let part = world.write("out/mr-out-0", "a 1\n");
+    let inputs = [part, world.path("out").display().to_string()];
+    let find = |input: &String| find_inputs(core::slice::from_ref(input));
+    assert!(inputs.iter().all(|input| find(input).is_ok()));
+    world.write("out/_kontiki/manifest.json", "{}");
+    for input in &inputs {
+        let error = find(input).unwrap_err().to_string();
+        assert!(error.contains("has no _SUCCESS"), "{error}");
+    }
+    world.write("out/_SUCCESS", "");
+    assert!(inputs.iter().all(|input| find(input).is_ok()));
+}

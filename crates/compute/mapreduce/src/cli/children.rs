@@ -102,7 +102,7 @@ pub(crate) async fn coordinator(
     if http_listen.is_some() {
         let line = lines.next_line().await;
         let line = line.context("cannot read the coordinator's output")?;
-        eprintln!("{}", line.unwrap_or_default());
+        note!("{}", line.unwrap_or_default());
     }
     // Restart on the same address, so that workers can reconnect.
     let again = words(&address);

@@ -82,7 +82,7 @@ impl Display {
             Self::Lines { last, text } => {
                 let now = line(status, view);
                 if last.elapsed() >= LINE_EVERY && now != *text {
-                    eprintln!("{now}");
+                    note!("{now}");
                     *last = Instant::now();
                     *text = now;
                 }

@@ -43,6 +43,9 @@ pub(crate) struct RunArgs {
     /// Serve the console, with the job's live timeline, at this address while the job runs
     #[arg(long, value_name = "ADDR")]
     http_listen: Option<String>,
+    /// Stop when the calling thread ends; for the Python package
+    #[arg(long, hide = true)]
+    stop_with_parent: bool,
     #[command(flatten)]
     launch: LaunchArgs,
 }
@@ -86,6 +89,11 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
     let mut started = Instant::now();
     // Install the handlers before writing anything that needs cleanup.
     let mut signals = Signals::listen()?;
+    #[cfg(target_os = "linux")]
+    if args.stop_with_parent {
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
+            .context("cannot watch the parent process")?;
+    }
     let workers = args.workers.unwrap_or_else(cpus);
     if args.launch.is_scheduled() {
         args.job.expect_queue();
@@ -103,7 +111,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
             Ok(false) => {}
             Ok(true) => {
                 let output = storage.location();
-                eprintln!("note: removed the leftover files of an interrupted run in {output}");
+                note!("note: removed the leftover files of an interrupted run in {output}");
             }
             Err(error) => {
                 scratch.leave();
@@ -122,11 +130,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         let result = processes.run(fleet, &steps, &mut started, asked).await;
         let claims = if result.is_err() { claims } else { Vec::new() };
         let cleanup = tokio::task::spawn_blocking(move || {
-            for (storage, id) in claims {
-                if let Err(error) = publish::abandon(&*storage, &id) {
-                    tracing::warn!("cannot remove attempt files: {}", error.line());
-                }
-            }
+            claims.iter().for_each(abandon);
             scratch.leave();
         });
         cleanup
@@ -140,10 +144,12 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         code = &mut job => code,
         signal = signals.next() => {
             ask.send_replace(Some(signal));
+            // The parent-death signal is sent again for each of the parent's threads (prctl(2)).
+            let again = async { while signals.next().await == "SIGTERM" && args.stop_with_parent {} };
             tokio::select! {
                 code = &mut job => code,
-                _ = signals.next() => Err(Error::new("interrupted twice: the job was left as it is")
-                    .hint("the next run with this output removes the leftover files")),
+                () = again => Err(Error::new("interrupted twice: the job was left as it is")
+                    .hint("the next run with this output removes the leftover files; a URL needs --overwrite")),
             }
         }
     }
@@ -151,6 +157,19 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
 
 /// An output, and the ID of the job that will claim it.
 type Claim = (Arc<dyn storage::Storage>, String);
+
+/// Removes the files of a step that has failed, or says that its output is only partly written.
+fn abandon((storage, id): &Claim) {
+    let abandoned = publish::abandon(&**storage, id);
+    match abandoned.and_then(|()| publish::is_unfinished(&**storage, id)) {
+        Ok(false) => {}
+        Ok(true) => note!(
+            "warning: {} is only partly written; run the job again with --overwrite",
+            storage.location()
+        ),
+        Err(error) => tracing::warn!("cannot remove attempt files: {}", error.line()),
+    }
+}
 
 /// Gives every step its job ID.
 fn name_steps(steps: &mut [Step]) -> Result<Vec<Claim>, Error> {
@@ -224,7 +243,7 @@ impl Processes<'_> {
             // A job that is refused never enters the scheduler's queue.
             accepted.notified().await;
             let workers = self.scheduled_workers(&fleet.advertised(local.port()));
-            let Err(error) = fleet.run(&workers, |line| eprintln!("{line}")).await;
+            let Err(error) = fleet.run(&workers, |line| note!("{line}")).await;
             error
         };
         let result = tokio::select! {

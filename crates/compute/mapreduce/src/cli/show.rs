@@ -237,7 +237,7 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     say!("  receipt {output}/{}", publish::RECEIPT);
     say!("  timeline {output}/{}", publish::TIMELINE);
     if let Err(error) = diagnostics(&status.summary.id, output) {
-        eprintln!("warning: {}", error.line());
+        note!("warning: {}", error.line());
     }
 }
 
@@ -250,7 +250,7 @@ fn diagnostics(job: &str, output: &str) -> Result<(), Error> {
     }
     let lost = history::lost_outputs(&*storage)?;
     if lost > 0 {
-        eprintln!(
+        note!(
             "warning: {lost} map outputs were lost; if no worker failed, check that the workers \
              can reach each other (--listen, --advertise)"
         );
@@ -270,6 +270,6 @@ fn state_words(state: &State) -> &'static str {
 fn print_json<T: serde::Serialize>(value: &T) {
     match serde_json::to_string(value) {
         Ok(text) => say!("{text}"),
-        Err(error) => eprintln!("cannot write JSON: {error}"),
+        Err(error) => note!("cannot write JSON: {error}"),
     }
 }

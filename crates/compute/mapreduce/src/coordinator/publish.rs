@@ -236,6 +236,11 @@ pub(crate) fn abandon(storage: &dyn Storage, job: &str) -> Result<(), Error> {
     Ok(release(storage)?)
 }
 
+/// Whether a job has passed its commit point, but has not finished publishing.
+pub(crate) fn is_unfinished(storage: &dyn Storage, job: &str) -> Result<bool, Error> {
+    Ok(publisher(storage)?.as_deref() == Some(job) && storage.open(SUCCESS)?.is_none())
+}
+
 /// Claims an output for a job, exclusively.
 fn claim(storage: &dyn Storage, job: &str) -> Result<(), Error> {
     let location = storage.location();

@@ -48,6 +48,16 @@ fn a_run_that_is_asked_to_stop_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_run_whose_standard_error_is_closed_still_cleans_up() {
+    let lab = Lab::new(1);
+    let mut run = start(&lab);
+    drop(run.0.stderr.take());
+    run.signal("-TERM");
+    assert_eq!(run.0.wait().unwrap().code(), Some(2));
+    assert!(!lab.output().exists());
+}
+
+#[test]
 fn the_next_run_takes_over_what_a_killed_one_left() {
     let lab = Lab::new(1);
     let run = start(&lab);
