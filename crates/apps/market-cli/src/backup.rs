@@ -14,7 +14,7 @@ use cli_base::error::Hint;
 use cli_base::process::Signals;
 use indicatif::HumanBytes;
 use kv::store::{Location, Store};
-use kv_cli::backup::{CHUNKS_MAX, Checked, Place, check, chunks, write};
+use kv_cli::backup::{CHUNKS_MAX, Checked, Place, Writer, check, chunks};
 use kv_core::{Reply, RestoreStep};
 use market_proto::v1::BackupPiece;
 use tokio::sync::mpsc;
@@ -74,8 +74,7 @@ pub(crate) async fn save(
         made_ms: Date::now().0,
         release: kv_cli::VERSION.to_owned(),
     };
-    let (sender, received) = mpsc::channel(CHUNKS_MAX);
-    let writing = spawn_blocking(move || write(&place, force, BYTES_ESTIMATE, &about, received));
+    let writer = Writer::start(place, force, BYTES_ESTIMATE, about)?;
     let mut is_complete = true;
     let relay = async {
         let failed = |status: Status| anyhow!("no backup was written: {}", status.message());
@@ -84,22 +83,20 @@ pub(crate) async fn save(
                 eprintln!("warning: the picture {} is missing", chunk.missing_picture);
                 is_complete = false;
             }
-            // A writer that has failed reports its own error.
-            if sender.send(Some(chunk.data.into())).await.is_err() {
+            if !writer.send(Some(chunk.data.into())).await {
                 return Ok(());
             }
         }
-        drop(sender.send(None).await);
+        writer.send(None).await;
         Ok(())
     };
     let relayed = tokio::select! {
         relayed = relay => relayed,
-        () = signals.asked() => Err(anyhow!("interrupted: no backup was written")),
+        error = writer.interrupted(&mut signals) => Err(error),
     };
-    drop(sender);
-    let written = writing.await.context("the writer failed");
+    let written = writer.finish(&mut signals).await;
     relayed?;
-    let copied = written??;
+    let copied = written?;
     let (records, bytes) = (counted(copied.records, "record"), copied.file_bytes);
     eprintln!(
         "{records} as of revision {}: {}",

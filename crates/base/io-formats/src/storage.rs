@@ -193,6 +193,24 @@ impl std::io::Write for Upload {
 
 #[cfg(not(feature = "objects"))]
 impl Upload {
+    /// Completes the object, unless it exists.
+    ///
+    /// # Errors
+    ///
+    /// Never: the type is uninhabited.
+    pub fn finish_new(self) -> Result<Created, StorageError> {
+        match self {}
+    }
+
+    /// Sends all parts.
+    ///
+    /// # Errors
+    ///
+    /// Never: the type is uninhabited.
+    pub fn send_rest(&mut self) -> Result<(), StorageError> {
+        match *self {}
+    }
+
     /// Completes the object.
     ///
     /// # Errors

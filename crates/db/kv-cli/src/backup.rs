@@ -6,19 +6,17 @@
 mod look;
 mod place;
 pub(crate) mod restore;
+mod writer;
 
-use std::io::{self, ErrorKind, IsTerminal as _};
-use std::iter;
+use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::{About, BackupError, Copied, CopyError};
-use bytes::Bytes;
+use backup::{About, BackupError, Copied};
 use clap::Args;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use kv::client::{Backup, Failed};
-use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use crate::client::{ClientArgs, unanswered};
@@ -28,16 +26,11 @@ use crate::error::Hint;
 use crate::serve::Signals;
 pub use place::Place;
 pub use restore::{Checked, check, chunks};
-
-/// The name of this module in log lines and in `--log-level` filters.
-const LOG_TARGET: &str = "kontiki::backup";
+use writer::INTERRUPTED;
+pub use writer::{CHUNKS_MAX, Writer};
 
 /// The maximum number of attempts, since a node may fail in the middle of a backup.
 const ATTEMPTS: u32 = 3;
-/// The capacity of the queue of chunks to write.
-pub const CHUNKS_MAX: usize = 16;
-/// Niceness of the thread that verifies and compresses chunks, so that a local node has priority.
-const NICENESS: i32 = 5;
 
 /// Take a consistent backup of a running cluster.
 ///
@@ -75,8 +68,6 @@ pub(crate) struct BackupArgs {
     #[command(flatten)]
     client: ClientArgs,
 }
-
-const INTERRUPTED: &str = "interrupted: no backup was written";
 
 pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     if let Some(look) = args.look {
@@ -154,29 +145,26 @@ async fn copy(
         release: crate::VERSION.to_owned(),
     };
     let bar = bar(source.begun.data_bytes);
-    let (chunks, received) = mpsc::channel(CHUNKS_MAX);
-    let (place, bytes) = (place.clone(), source.begun.data_bytes);
-    let writing = spawn_blocking(move || write(&place, force, bytes, &about, received));
+    let writer = Writer::start(place.clone(), force, source.begun.data_bytes, about);
+    let writer = writer.map_err(Stopped::Here)?;
     let passed = async {
         loop {
             let chunk = source.next().await.map_err(Stopped::Node)?;
             let is_last = chunk.is_none();
             bar.inc(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
-            // The channel closes if the writer fails, and the writer reports its own error.
-            if chunks.send(chunk).await.is_err() || is_last {
+            if !writer.send(chunk).await || is_last {
                 return Ok(());
             }
         }
     };
     let passed = tokio::select! {
         passed = passed => passed,
-        () = signals.asked() => Err(Stopped::Here(anyhow!(INTERRUPTED))),
+        error = writer.interrupted(signals) => Err(Stopped::Here(error)),
     };
-    drop(chunks);
     bar.finish_and_clear();
-    let written = writing.await.context("the writer failed");
+    let written = writer.finish(signals).await;
     passed?;
-    written.and_then(|written| written).map_err(Stopped::Here)
+    written.map_err(Stopped::Here)
 }
 
 /// A progress bar, hidden unless on a terminal.
@@ -190,48 +178,6 @@ fn bar(bytes: u64) -> ProgressBar {
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     bar.enable_steady_tick(Duration::from_millis(250));
     bar
-}
-
-/// Writes the chunks of a snapshot of about `bytes` bytes as a backup. `None` ends the snapshot.
-///
-/// # Errors
-///
-/// If the snapshot is damaged or incomplete, or the backup cannot be written.
-pub fn write(
-    place: &Place,
-    force: bool,
-    bytes: u64,
-    about: &About,
-    mut received: mpsc::Receiver<Option<Bytes>>,
-) -> Result<Copied> {
-    // Affects only the calling thread (see setpriority(2)). Refused if the thread is already nicer.
-    if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
-        tracing::debug!(target: LOG_TARGET, %error, "cannot lower the priority of the backup writer");
-    }
-    let mut target = place.create(force, bytes)?;
-    let mut chunks = iter::from_fn(|| match received.blocking_recv() {
-        Some(chunk) => chunk.map(Ok),
-        None => Some(Err(io::Error::other("the snapshot is incomplete"))),
-    });
-    let copied = backup::copy(about, &mut chunks, &mut target).map_err(|error| match error {
-        CopyError::Io(error) => unwritten(error),
-        CopyError::Snapshot(error) => anyhow!(error).context("the node sent a damaged snapshot"),
-        CopyError::Longer => anyhow!("the node sent more than a snapshot"),
-    })?;
-    target.finish()?;
-    Ok(copied)
-}
-
-fn unwritten(error: io::Error) -> anyhow::Error {
-    let hint = match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Hint::new(
-            "no space for the backup: the partial backup was removed",
-            "free some space, or choose another location",
-        ),
-        ErrorKind::BrokenPipe => return error.into(),
-        _ => return anyhow!(error).context("cannot write the backup"),
-    };
-    anyhow!(error).context(hint)
 }
 
 /// The error for an unreadable backup, with a hint.

@@ -30,7 +30,7 @@ const VALUE_BYTES_SHOWN: usize = 32;
 pub(super) enum Inspect {
     /// Verify a backup, and print a summary or the position of the damage.
     ///
-    /// Exit code 0: it is intact; 2: it is not.
+    /// Exit code 0: it is intact; 2: it is not, or it cannot be read.
     Check {
         /// A file or an object
         #[arg(value_name = "FILE|URL")]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use io_formats::storage::{self, StorageError, Upload};
+use io_formats::storage::{self, Created, StorageError, Upload};
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
 use crate::error::Hint;
@@ -144,7 +144,10 @@ impl Place {
             },
             Self::Object { folder, name } => {
                 let upload = storage::upload(folder, name, bytes).map_err(explain)?;
-                Target::Object(Box::new(upload))
+                Target::Object(
+                    Box::new(upload),
+                    (!force).then(|| format!("{folder}/{name}")),
+                )
             }
         })
     }
@@ -160,12 +163,19 @@ fn exists(what: &str) -> Hint {
 /// An object store's error, with a hint.
 fn explain(error: StorageError) -> anyhow::Error {
     let hint = match &error {
-        StorageError::Refused { .. } => {
-            "credentials come from the environment, such as AWS_ACCESS_KEY_ID and \
-             AWS_SECRET_ACCESS_KEY, and need permission to read, write and delete"
+        StorageError::Refused { location, .. } => {
+            let variables = match location.split("://").next() {
+                Some("gs") => "GOOGLE_SERVICE_ACCOUNT",
+                Some("az") => "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
+                _ => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            };
+            format!(
+                "credentials come from the environment, such as {variables}, and need permission \
+                 to read, write and delete"
+            )
         }
         other => match other.advice() {
-            Some(advice) => advice,
+            Some(advice) => advice.to_owned(),
             None => return error.into(),
         },
     };
@@ -177,16 +187,29 @@ fn explain(error: StorageError) -> anyhow::Error {
 pub(super) enum Target {
     Stream(Box<dyn Write + Send>),
     File(Draft),
-    Object(Box<Upload>),
+    /// With its URL, if it must not replace an object.
+    Object(Box<Upload>, Option<String>),
 }
 
 impl Target {
+    /// Does the slow part of an upload, after which it can still be abandoned.
+    pub(super) fn prepare(&mut self) -> Result<()> {
+        match self {
+            Self::Stream(_) | Self::File(_) => Ok(()),
+            Self::Object(upload, _) => upload.send_rest().map_err(explain),
+        }
+    }
+
     /// Publishes the backup durably.
     pub(super) fn finish(self) -> Result<()> {
         match self {
             Self::Stream(mut out) => out.flush().context("cannot write"),
             Self::File(draft) => draft.publish(),
-            Self::Object(upload) => upload.finish().map_err(explain),
+            Self::Object(upload, None) => upload.finish().map_err(explain),
+            Self::Object(upload, Some(url)) => match upload.finish_new().map_err(explain)? {
+                Created::New => Ok(()),
+                Created::Existed => bail!(exists(&url)),
+            },
         }
     }
 }
@@ -196,14 +219,14 @@ impl Write for Target {
         match self {
             Self::Stream(out) => out.write(bytes),
             Self::File(draft) => draft.write(bytes),
-            Self::Object(upload) => upload.write(bytes),
+            Self::Object(upload, _) => upload.write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Self::Stream(out) => out.flush(),
-            Self::File(_) | Self::Object(_) => Ok(()),
+            Self::File(_) | Self::Object(..) => Ok(()),
         }
     }
 }

@@ -9,7 +9,7 @@ use object_store::{MultipartUpload, ObjectStoreExt as _};
 use super::{Objects, explain};
 use crate::limits;
 use crate::objects::Pending;
-use crate::storage::StorageError;
+use crate::storage::{Created, Storage as _, StorageError};
 
 /// An upload in progress. The object appears only when the upload is finished.
 #[derive(Debug)]
@@ -43,24 +43,31 @@ impl Upload {
         })
     }
 
+    /// Sends all parts, so that [`Self::finish`] takes one request. Nothing may be written afterwards.
+    ///
+    /// # Errors
+    ///
+    /// If a part cannot be sent.
+    pub fn send_rest(&mut self) -> Result<(), StorageError> {
+        if self.upload.is_some() && !self.part.is_empty() {
+            let part = std::mem::take(&mut self.part);
+            self.send(part)?;
+        }
+        while let Some(part) = self.sending.pop_front() {
+            self.wait(&part)?;
+        }
+        Ok(())
+    }
+
     /// Completes the object.
     ///
     /// # Errors
     ///
     /// If the upload fails. The object is then not created.
     pub fn finish(mut self) -> Result<(), StorageError> {
-        let part = std::mem::take(&mut self.part);
-        if self.upload.is_none() {
-            return self.storage.put(&self.name, part);
-        }
-        if !part.is_empty() {
-            self.send(part)?;
-        }
-        while let Some(part) = self.sending.pop_front() {
-            self.wait(&part)?;
-        }
+        self.send_rest()?;
         let Some(mut upload) = self.upload.take() else {
-            return Ok(());
+            return self.storage.put(&self.name, std::mem::take(&mut self.part));
         };
         self.storage.ask(async move {
             let completed = upload.complete().await.map(drop);
@@ -70,6 +77,23 @@ impl Upload {
             }
             completed
         })
+    }
+
+    /// As [`Self::finish`], but an object of one part does not replace an existing one, if the store
+    /// has conditional writes.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::finish`].
+    pub fn finish_new(self) -> Result<Created, StorageError> {
+        if self.upload.is_none() {
+            match self.storage.create(&self.name, &self.part) {
+                Err(StorageError::Unsupported { .. }) => {}
+                Err(StorageError::Away { reason, .. }) if reason.starts_with("501") => {}
+                created => return created,
+            }
+        }
+        self.finish().map(|()| Created::New)
     }
 
     fn wait(&self, part: &Pending<()>) -> Result<(), StorageError> {
