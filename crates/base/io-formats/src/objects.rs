@@ -61,6 +61,9 @@ pub fn connect(bucket: &str, defaults: &[(&str, &str)]) -> Result<Arc<dyn Object
         let from_profile = profile::variables(&environment, std::env::home_dir().as_deref())?;
         environment.extend(from_profile);
     }
+    if url.scheme() == "az" {
+        environment = [azure::aliases(&environment), environment].concat();
+    }
     let defaults = defaults.iter().copied().chain(plain_http(&environment));
     let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_owned()));
     // Later options override earlier ones.
@@ -172,7 +175,7 @@ pub(crate) fn failure(what: &'static str) -> object_store::Error {
 #[derive(Clone, Debug)]
 pub struct Version {
     len: Option<u64>,
-    /// The ETag of the first response.
+    /// The `ETag` of the first response.
     tag: Arc<OnceLock<Option<String>>>,
 }
 
@@ -296,6 +299,33 @@ mod tests {
         assert_eq!(get(&opened), None);
         assert_eq!(get(&Version::new(Some(3))).unwrap(), "ne");
         assert_eq!(get(&Version::new(Some(2))), None);
+    }
+
+    #[test]
+    fn the_variables_of_azure_tools_are_translated() {
+        let translated = |variables: &[(&str, &str)]| {
+            let own =
+                |(name, value): &(&str, &str)| (format!("AZURE_STORAGE_{name}"), (*value).into());
+            let found = azure::aliases(&Vec::from_iter(variables.iter().map(own)));
+            Vec::from_iter(
+                found
+                    .iter()
+                    .map(|(name, value)| format!("{} {value}", &name[14..])),
+            )
+        };
+        let text =
+            "DefaultEndpointsProtocol=http;AccountName=a;AccountKey=k==;BlobEndpoint=http://h/a/;";
+        let connection = ("CONNECTION_STRING", text);
+        let all = ["ACCOUNT_NAME a", "ACCOUNT_KEY k==", "ENDPOINT http://h/a"];
+        assert_eq!(translated(&[connection]), all);
+        assert_eq!(translated(&[("ACCOUNT", "a"), ("KEY", "k==")]), all[..2]);
+        assert!(translated(&[connection, ("KEY", "k"), ("ACCOUNT_NAME", "b")]).is_empty());
+        let other_cloud = (
+            "CONNECTION_STRING",
+            "AccountName=a;EndpointSuffix=example.org",
+        );
+        let found = translated(&[other_cloud, ("KEY", "k")]);
+        assert_eq!(found, [all[0], "ENDPOINT https://a.blob.example.org"]);
     }
 
     #[test]

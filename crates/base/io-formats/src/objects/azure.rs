@@ -44,6 +44,37 @@ pub(crate) fn copy_status(attributes: &Attributes) -> CopyStatus {
     }
 }
 
+/// The library's variables for those that Azure's own tools read. Sources may name different
+/// accounts, so only one counts: the library's own, a connection string, or an account and its key.
+pub(super) fn aliases(environment: &[(String, String)]) -> Vec<(String, String)> {
+    let get = |name: &str| Some(&*environment.iter().find(|it| it.0 == name)?.1);
+    if get("AZURE_STORAGE_ACCOUNT_NAME").is_some() {
+        return Vec::new();
+    }
+    let connection = get("AZURE_STORAGE_CONNECTION_STRING");
+    let field = |name: &str| {
+        let mut fields = connection?.split(';').filter_map(|it| it.split_once('='));
+        Some(fields.find(|it| it.0.trim().eq_ignore_ascii_case(name))?.1)
+    };
+    let (account, key) = match connection {
+        Some(_) => (field("AccountName"), field("AccountKey")),
+        None => (get("AZURE_STORAGE_ACCOUNT"), get("AZURE_STORAGE_KEY")),
+    };
+    let in_cloud = account.zip(field("EndpointSuffix"));
+    let in_cloud = in_cloud.map(|(account, suffix)| format!("https://{account}.blob.{suffix}"));
+    let endpoint = field("BlobEndpoint").or(in_cloud.as_deref());
+    let all = [
+        ("ACCOUNT_NAME", account),
+        ("ACCOUNT_KEY", key),
+        ("SAS_KEY", field("SharedAccessSignature")),
+        ("ENDPOINT", endpoint.map(|it| it.trim_end_matches('/'))),
+    ];
+    let given = |(name, value): (&str, Option<&str>)| {
+        Some((format!("AZURE_STORAGE_{name}"), value?.to_owned()))
+    };
+    all.into_iter().filter_map(given).collect()
+}
+
 /// Creates a client for the container in `url`. Unknown options are ignored: they belong to other
 /// programs.
 pub(super) fn connect(
