@@ -11,6 +11,7 @@ use clap::Args;
 use cli_base::counted::counted;
 use cli_base::date::Date;
 use cli_base::error::Hint;
+use cli_base::note;
 use cli_base::process::Signals;
 use indicatif::HumanBytes;
 use kv::store::{Location, Store};
@@ -80,7 +81,7 @@ pub(crate) async fn save(
         let failed = |status: Status| anyhow!("no backup was written: {}", status.message());
         while let Some(chunk) = source.message().await.map_err(failed)? {
             if !chunk.missing_picture.is_empty() {
-                eprintln!("warning: the picture {} is missing", chunk.missing_picture);
+                note!("warning: the picture {} is missing", chunk.missing_picture);
                 is_complete = false;
             }
             if !writer.send(Some(chunk.data.into())).await {
@@ -98,7 +99,7 @@ pub(crate) async fn save(
     relayed?;
     let copied = written?;
     let (records, bytes) = (counted(copied.records, "record"), copied.file_bytes);
-    eprintln!(
+    note!(
         "{records} as of revision {}: {}",
         copied.revision,
         HumanBytes(bytes)
@@ -130,7 +131,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<ExitCode> {
         let message = format!("no market was restored into {}", dir.display());
         Hint::new(message, "remove that directory before you try again")
     })?;
-    eprintln!(
+    note!(
         "restored {} into {}",
         counted(count, "record"),
         dir.display()

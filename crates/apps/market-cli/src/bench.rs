@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use cli_base::say;
 
 use super::place::PlaceArgs;
 use pace::{Pace, Report};
@@ -125,7 +126,7 @@ pub(super) async fn run(args: BenchArgs) -> Result<ExitCode> {
 
 fn print(report: &Report, json: bool) -> Result<()> {
     if json {
-        println!("{}", serde_json::to_string(report)?);
+        say!("{}", serde_json::to_string(report)?);
         return Ok(());
     }
     let Report {
@@ -136,7 +137,7 @@ fn print(report: &Report, json: bool) -> Result<()> {
         p99_ms,
         p999_ms,
     } = report;
-    println!("{count} done, {failed} refused; {per_second:.0} a second");
-    println!("p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, p99.9 {p999_ms:.1} ms");
+    say!("{count} done, {failed} refused; {per_second:.0} a second");
+    say!("p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, p99.9 {p999_ms:.1} ms");
     Ok(())
 }

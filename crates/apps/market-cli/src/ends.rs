@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use cli_base::error::Hint;
 use cli_base::secret::random;
+use cli_base::{note, say};
 use market::client::{MarketClient, REQUEST_KEY};
 use market::show::{self, View};
 use market_proto::classic::v1 as pb;
@@ -236,9 +237,9 @@ struct Buyer {
 /// Prints the outcome in the original's words.
 fn outcome(status: i32, reason: &str) -> bool {
     let is_done = status == i32::from(pb::Status::Success);
-    println!("{}", if is_done { "SUCCESS" } else { "FAIL" });
+    say!("{}", if is_done { "SUCCESS" } else { "FAIL" });
     if !reason.is_empty() {
-        eprintln!("{}", show::plain(reason));
+        note!("{}", show::plain(reason));
     }
     is_done
 }
@@ -302,7 +303,7 @@ impl Seller {
                 let reply = self.market.sell_item(asked).await?.into_inner();
                 let is_done = outcome(reply.status, &reply.reason);
                 if is_done {
-                    println!("Item ID: {}", reply.item_id);
+                    say!("Item ID: {}", reply.item_id);
                 }
                 is_done
             }
@@ -348,9 +349,9 @@ fn listed(status: i32, reason: &str, items: &[pb::Item], view: View) -> bool {
     if status != i32::from(pb::Status::Success) {
         return outcome(status, reason);
     }
-    print!("{}", show::items(items, view));
+    cli_base::output::print(format_args!("{}", show::items(items, view)));
     if !reason.is_empty() {
-        eprintln!("{}", show::plain(reason));
+        note!("{}", show::plain(reason));
     }
     true
 }
@@ -448,7 +449,7 @@ pub(crate) async fn seller(args: SellerArgs) -> Result<ExitCode> {
             let mut seller = Seller::new(&end, end.known_as(&listen)?, uuid)?;
             let is_known = seller.is_known().await;
             if is_known.map_err(|error| place.explained(error))? {
-                eprintln!("you are registered as {}", seller.address);
+                note!("you are registered as {}", seller.address);
             } else {
                 once(seller.obey(SellerCommand::Register).await, place)?;
             }

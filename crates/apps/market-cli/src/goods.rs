@@ -9,6 +9,7 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use cli_base::error::Hint;
+use cli_base::note;
 use market::import::{Report, is_outage};
 use market::show::plain;
 use market_core::Moment;
@@ -78,7 +79,7 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
     }
     let (text, guessed) = io_formats::encoding::decode(&bytes);
     if let Some(page) = guessed {
-        eprintln!("note: {name} is read as {page}: if characters are wrong, save it as UTF-8");
+        note!("note: {name} is read as {page}: if characters are wrong, save it as UTF-8");
     }
     let mut office = args.office.office()?;
     let categories = office.categories(CategoriesRequest {}).await;
@@ -93,7 +94,7 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
     };
     let plan = plan(&text, &options).with_context(|| name.clone())?;
     for note in &plan.notes {
-        eprintln!("note: {}", plain(note));
+        note!("note: {}", plain(note));
     }
     let columns: Vec<String> = plan.columns.iter().map(Mapping::to_string).collect();
     let skipped = match plan.skipped {
@@ -105,7 +106,7 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
         true => interrupted(status, &args.office),
         false => explained(status, &args.office),
     })?;
-    let mut output = std::io::stdout().lock();
+    let mut output = cli_base::output::Report;
     if args.dry_run {
         writeln!(output, "columns: {}", plain(&columns.join(", ")))?;
         preview(&mut output, &report)?;
@@ -118,7 +119,7 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
         "{new} new, {changed} changed, {refused} refused{skipped}"
     )?;
     for (_, reason) in &report.refused {
-        eprintln!("{name}, {}", plain(reason));
+        note!("{name}, {}", plain(reason));
     }
     Ok(ExitCode::from(u8::from(refused > 0)))
 }

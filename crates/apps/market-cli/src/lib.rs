@@ -1,9 +1,4 @@
 //! `kontiki market`: a marketplace, its sellers and its buyers.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the command line owns the terminal"
-)]
 
 mod backup;
 mod bench;
@@ -23,6 +18,7 @@ use clap::{Args, Subcommand};
 use cli_base::error::Hint;
 use cli_base::http::{HttpArgs, check_addresses};
 use cli_base::process::{Signals, runtime};
+use cli_base::say;
 use cli_base::secret::{new_password, random};
 use cli_base::store::node_requiring_tls;
 use kv::store::Location;
@@ -231,7 +227,7 @@ async fn dispatch(args: MarketArgs) -> Result<ExitCode> {
         MarketCommand::Demo(args) => {
             let store = Location::Directory(args.data_dir);
             let shop = (args.web.currency, args.web.for_demo()?);
-            println!(
+            say!(
                 "sign in as `{}`, as `{}`, or as a seller such as `North Lights`: the password is `{}`",
                 market::demo::BUYER,
                 market::demo::ADMINISTRATOR,
@@ -285,13 +281,12 @@ async fn serve(
         return Err(error).context("cannot start");
     }
     let server = server.context("cannot start")?;
-    println!("the market is at {}", server.local_addr());
+    say!("the market is at {}", server.local_addr());
     if let Some(web) = server.web_addr() {
-        println!("the shop is at {scheme}://{web}/");
+        say!("the shop is at {scheme}://{web}/");
     }
     let _serving = http.serve(server.monitor());
-    println!("ready");
-    std::io::stdout().flush()?;
+    say!("ready");
     server.run(signals.asked()).await?;
     Ok(ExitCode::SUCCESS)
 }
@@ -309,7 +304,7 @@ async fn admin(args: AdminArgs) -> Result<ExitCode> {
         return Err(Hint::new(message, hint).into());
     }
     args.office.reached(appointed)?;
-    println!("{name} is now an administrator");
+    say!("{name} is now an administrator");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -322,7 +317,7 @@ async fn passwd(args: PasswdArgs) -> Result<ExitCode> {
     };
     let done = args.office.office()?.set_password(asked).await;
     args.office.reached(done)?;
-    println!("reset the password of {name} and ended their sessions");
+    say!("reset the password of {name} and ended their sessions");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -350,15 +345,20 @@ async fn backup(BackupArgs { target, office }: BackupArgs) -> Result<ExitCode> {
 async fn audit(args: &PlaceArgs) -> Result<ExitCode> {
     let report = args.office()?.audit(AuditRequest {}).await;
     let report = args.reached(report)?.into_inner();
-    println!(
+    say!(
         "{} items, {} orders, {} notices\n{} units listed = {} sold + {} in stock",
-        report.items, report.orders, report.notices, report.listed, report.sold, report.stock
+        report.items,
+        report.orders,
+        report.notices,
+        report.listed,
+        report.sold,
+        report.stock
     );
     for finding in &report.findings {
-        println!("wrong: {}", market::show::plain(finding));
+        say!("wrong: {}", market::show::plain(finding));
     }
     if report.findings.is_empty() {
-        println!("no inconsistency found");
+        say!("no inconsistency found");
         return Ok(ExitCode::SUCCESS);
     }
     Ok(ExitCode::from(1))

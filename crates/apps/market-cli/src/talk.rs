@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use cli_base::process::Signals;
+use cli_base::{note, say};
 use listen::Reach;
 use market::client::Ear;
 use market::show::{self, View};
@@ -27,9 +28,15 @@ fn listen(end: &EndArgs, address: &str) -> Result<Ear> {
 pub(super) async fn hear(end: &EndArgs, address: &str, view: View) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let ear = listen(end, address)?;
-    eprintln!("listening at {}", ear.local_addr());
-    let print = move |item: &pb::Item| println!("{}", show::notification(item, view));
-    ear.hear(print, signals.asked()).await?;
+    note!("listening at {}", ear.local_addr());
+    let print = move |item: &pb::Item| say!("{}", show::notification(item, view));
+    let stop = async {
+        tokio::select! {
+            () = signals.asked() => {}
+            () = cli_base::output::closed() => {}
+        }
+    };
+    ear.hear(print, stop).await?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -48,7 +55,7 @@ impl Talk {
         if address.ends_with(":0") {
             address = ear.local_addr().to_string();
         }
-        let print = move |item: &pb::Item| println!("{}", show::notification(item, view));
+        let print = move |item: &pb::Item| say!("{}", show::notification(item, view));
         tokio::spawn(ear.hear(print, std::future::pending()));
         let (sender, lines) = mpsc::channel(INPUT_MAX);
         // A thread of its own: a read of standard input can't be cancelled.
@@ -73,7 +80,7 @@ impl Talk {
 
     async fn line(&mut self, prompt: &str) -> Result<Option<String>> {
         if self.is_typed {
-            print!("{prompt}");
+            write!(std::io::stdout(), "{prompt}")?;
             std::io::stdout().flush()?;
         }
         Ok(tokio::select! {
@@ -96,7 +103,7 @@ impl Talk {
                 Ok(words) if words.is_empty() => continue,
                 Ok(words) => words,
                 Err(why) => {
-                    eprintln!("{why}");
+                    note!("{why}");
                     continue;
                 }
             };

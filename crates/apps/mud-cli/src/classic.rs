@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Args;
 use cli_base::error::Hint;
+use cli_base::say;
 use mud::proto::classic_client::ClassicClient;
 use mud::proto::{PlayRequest, PlayResponse};
 use tokio::sync::mpsc;
@@ -53,7 +54,7 @@ pub(super) async fn run(args: ClassicArgs) -> Result<ExitCode> {
     {
         print(&response, colours)?;
     }
-    println!();
+    say!("");
     Ok(ExitCode::SUCCESS)
 }
 

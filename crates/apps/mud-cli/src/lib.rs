@@ -1,9 +1,4 @@
 //! `kontiki mud`: the multiplayer text game, its clients, and the course's game.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the command line owns the terminal"
-)]
 
 mod classic;
 mod play;
@@ -16,6 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand, ValueEnum};
 use cli_base::process::runtime;
+use cli_base::{note, say};
 use mud_core::World;
 
 /// Arguments of `kontiki mud`.
@@ -98,14 +94,14 @@ fn world(name: Bundled, check: Option<PathBuf>) -> Result<ExitCode> {
         path.display(),
         problems.join("\n  ")
     );
-    println!("{}: {world}", path.display());
+    say!("{}: {world}", path.display());
     Ok(ExitCode::SUCCESS)
 }
 
 /// The lines of standard input. Bytes that are not UTF-8 become replacement characters.
 fn input_lines() -> impl Iterator<Item = String> {
     std::io::stdin().lock().split(b'\n').map_while(|line| {
-        let line = line.inspect_err(|error| eprintln!("cannot read standard input: {error}"));
+        let line = line.inspect_err(|error| note!("cannot read standard input: {error}"));
         let line = line.ok()?;
         let line = line.strip_suffix(b"\r").unwrap_or(&line);
         Some(String::from_utf8_lossy(line).into_owned())

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
+use cli_base::note;
 use listen::{Demand, Tls};
 use tokio::sync::mpsc;
 
@@ -57,7 +58,7 @@ pub(super) async fn run(args: PlayArgs) -> Result<ExitCode> {
     tokio::spawn(wire::converse(target, socket, to_send, said));
     if args.plain || !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         if !lines::play(typed, news).await? {
-            eprintln!("the session ended without a sign-in");
+            note!("the session ended without a sign-in");
             return Ok(ExitCode::from(1));
         }
     } else {

@@ -16,6 +16,7 @@ use clap::builder::ArgPredicate;
 use cli_base::error::Hint;
 use cli_base::http::{HttpArgs, check_addresses, join_port};
 use cli_base::process::{READY, Signals};
+use cli_base::say;
 use cli_base::store::node_requiring_tls;
 use kv::store::Location;
 use listen::{Demand, Reach, Tls};
@@ -186,13 +187,13 @@ fn greet(server: &Server, data_dir: &Path, advertised: Option<String>) {
     let scheme = if encrypted.is_some() { "https" } else { "http" };
     let mut addresses: Vec<String> = server.telnet().map(telnet).into_iter().collect();
     addresses.extend(server.web().map(|address| format!("{scheme}://{address}")));
-    println!("{READY}: {}", addresses.join(", or "));
+    say!("{READY}: {}", addresses.join(", or "));
     if let Some(address) = encrypted {
-        println!("Telnet clients that encrypt connect to {address}.");
+        say!("Telnet clients that encrypt connect to {address}.");
     }
     let geo = advertised.unwrap_or_else(|| server.geo().to_owned());
-    println!("Other regions join this one with --geo {geo}.");
-    println!(
+    say!("Other regions join this one with --geo {geo}.");
+    say!(
         "Data is stored in {}. Ctrl-C stops the server; players keep their progress.",
         data_dir.display()
     );

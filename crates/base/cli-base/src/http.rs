@@ -46,7 +46,7 @@ impl Bound {
     /// Serves requests until the result is dropped.
     pub fn serve(self, service: Arc<dyn Service>) -> Option<Serving> {
         let port = self.0?;
-        println!("Metrics are at {}metrics", port.url());
+        crate::say!("Metrics are at {}metrics", port.url());
         Some(port.spawn(service))
     }
 }

@@ -142,8 +142,7 @@ fn json_line(level: Level, target: &str, mut fields: Map<String, Value>) -> Opti
 
 /// Writes a line in one call, so that the lines of several processes do not mix.
 fn write_line(line: impl Display) {
-    // There is nowhere to report that stderr is closed.
-    let _closed = io::stderr().write_all(format!("{line}\n").as_bytes());
+    crate::note!("{line}");
 }
 
 /// The fields of an event, including its `message`.

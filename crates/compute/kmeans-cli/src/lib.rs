@@ -1,9 +1,4 @@
 //! `kontiki kmeans`: k-means clustering, with mappers and reducers as processes.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the command line owns the terminal"
-)]
 
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::net::SocketAddr;
@@ -18,6 +13,7 @@ use clap::{Args, Subcommand};
 use cli_base::counted::counted;
 use cli_base::error::Hint;
 use cli_base::process::runtime;
+use cli_base::{note, say};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use kmeans::output::{Destination, Results, Score};
 use kmeans::remote::{Context, Setup, WorkerConfig};
@@ -248,7 +244,7 @@ fn inspected(dataset: Result<Dataset, InputError>) -> Result<Dataset> {
          --columns and --drop choose among columns",
     ))?;
     for note in dataset.notes() {
-        eprintln!("{note}");
+        note!("{note}");
     }
     Ok(dataset)
 }
@@ -309,7 +305,7 @@ async fn job(mut args: RunArgs) -> Result<ExitCode> {
     );
     let dataset = inspected(Dataset::inspect_with(&args.input, &reading, &preprocessing))?;
     if let Some(hint) = dataset.scale_hint() {
-        eprintln!("hint: {hint}");
+        note!("hint: {hint}");
     }
     let work = async |setup: &Setup, context: &Context| {
         if args.k.start() != args.k.end() {
@@ -361,11 +357,11 @@ async fn fit(
     progress.bar.finish_and_clear();
     let outcome = outcome?;
     if let Some((run, iteration)) = outcome.resumed {
-        eprintln!("resumed from a checkpoint after iteration {iteration} of run {run}");
+        note!("resumed from a checkpoint after iteration {iteration} of run {run}");
     }
     report_skipped(results.skipped());
     if let Some(warning) = outcome.precision_warning() {
-        eprintln!("warning: {warning}");
+        note!("warning: {warning}");
     }
     let files = results.finish(&outcome, options)?;
     destination.publish(&files)?;
@@ -416,7 +412,7 @@ async fn sweep(
 
 fn report_skipped(rows: u64) {
     if rows > 0 {
-        eprintln!("rows skipped for missing values: {rows} (their assignment is -1)");
+        note!("rows skipped for missing values: {rows} (their assignment is -1)");
     }
 }
 
@@ -551,7 +547,7 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
         .filter(|&&center| center == kmeans::SKIPPED)
         .count();
     report_skipped(skipped as u64);
-    eprintln!(
+    note!(
         "{} points, inertia {}",
         found.assigned.len() - skipped,
         found.inertia
@@ -580,7 +576,7 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
     };
     let (bound, port) = tokio::sync::oneshot::channel();
     let ready = |address: SocketAddr| {
-        println!("listening on {address}");
+        say!("listening on {address}");
         // Only a scheduler-launched worker waits for the port.
         bound.send(address.port()).unwrap_or(());
     };

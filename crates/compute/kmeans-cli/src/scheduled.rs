@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use cli_base::note;
 use kmeans::remote::{Context, Roster, Setup};
 use launch::{Fleet, Workers};
 use listen::Tls;
@@ -59,7 +60,7 @@ pub(super) async fn run(
         biased;
         code = interrupted() => code,
         done = job => done.map(|()| ExitCode::SUCCESS),
-        Err(error) = fleet.run(&workers, |line| eprintln!("{line}")) => {
+        Err(error) = fleet.run(&workers, |line| note!("{line}")) => {
             Err(error).context("cannot run the workers")
         }
     };

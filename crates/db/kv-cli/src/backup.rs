@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow};
 use backup::{About, BackupError, Copied};
 use clap::Args;
+use cli_base::note;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use kv::client::{Backup, Failed};
 use tokio::task::spawn_blocking;
@@ -89,7 +90,7 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
             Ok(done) => break done,
             // Output that was written to a pipe cannot be retracted, so there is no retry.
             Err(Stopped::Node(failed)) if attempt < ATTEMPTS && place != Place::Stdout => {
-                eprintln!("the node failed ({failed}): restarting the backup");
+                note!("the node failed ({failed}): restarting the backup");
                 attempt += 1;
             }
             Err(Stopped::Node(failed)) => return Err(unanswered(&failed)),
@@ -102,7 +103,7 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
         plain_bytes,
         file_bytes,
     } = done;
-    eprintln!(
+    note!(
         "{} as of revision {revision}: {}, {} in the backup, in {:.1} s",
         counted(records, "record"),
         HumanBytes(plain_bytes),

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use cli_base::say;
 
 pub(crate) use authority::{Authority, Holder};
 
@@ -80,7 +81,7 @@ pub(crate) fn run(args: CertArgs) -> Result<ExitCode> {
     match args.action {
         Action::Init { common, days } => {
             Authority::make(&common.ca, days)?;
-            println!(
+            say!(
                 "{} has a new CA, valid for {days} days. Keep its ca.key private: it can issue \
                  certificates for any node or user.",
                 common.ca.display()
@@ -124,7 +125,7 @@ fn issue(
         None => PathBuf::from(name),
     };
     Authority::open(&common.ca)?.issue(&out, holder, days)?;
-    println!(
+    say!(
         "{} has a certificate for {name}, valid for {days} days: pass it to --tls-dir",
         out.display()
     );

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
+use cli_base::say;
 use kv::client::{LeaseClock, LeaseMode, LeasePolicy, StatusResponse};
 
 use crate::client::{ClientArgs, committed, unanswered};
@@ -199,7 +200,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<ExitCode> {
 }
 
 async fn show_lease(client: &ClientArgs) -> Result<ExitCode> {
-    println!("{}", lease_of(&newest_status(client).await?));
+    say!("{}", lease_of(&newest_status(client).await?));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use cli_base::note;
 use kv::client::{Consistency, Expected, Expiry, Listing, Swap};
 
 use crate::client::{ClientArgs, committed, unanswered};
@@ -47,7 +48,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<ExitCode> {
         None => client.get(key, consistency(args.stale)).await,
     };
     let Some(value) = found.map_err(|failed| unanswered(&failed))? else {
-        eprintln!("{:?} does not exist", args.key);
+        note!("{:?} does not exist", args.key);
         return Ok(ExitCode::from(NO));
     };
     if args.verbose {
@@ -55,7 +56,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<ExitCode> {
             0 => "never expires".to_owned(),
             at => format!("expires at {at} ms since 1970"),
         };
-        eprintln!("version {}, {expiry}", value.version);
+        note!("version {}, {expiry}", value.version);
     }
     let mut out = io::stdout().lock();
     out.write_all(&value.value)?;
@@ -235,7 +236,7 @@ pub(crate) async fn cas(args: CasArgs) -> Result<ExitCode> {
     let (client, value) = (args.client.connect()?, value_bytes(args.value)?);
     let swap = client.compare_and_set(args.key.clone(), expected, value);
     if let Swap::Refused(_) = committed(swap.await)? {
-        eprintln!(
+        note!(
             "{:?} does not match the condition: nothing was stored",
             args.key
         );

@@ -3,11 +3,6 @@
 //! Every subcommand is a module. Its `*Args` type defines each flag once; `--help`, completions and
 //! the environment variables are derived from it. Arguments are validated before anything happens,
 //! so that a wrong flag has no side effect.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the command line owns the terminal"
-)]
 
 mod absent;
 pub mod backup;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use clap::Args;
+use cli_base::{note, say};
 use kv::client::Client;
 use kv::lock::{Lock, LockOptions};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -86,7 +87,7 @@ pub(crate) async fn run(args: LockArgs) -> Result<ExitCode> {
         return show(&client, &args.name).await;
     };
     if !is_there(program) {
-        eprintln!("error: {} is not found", Path::new(program).display());
+        note!("error: {} is not found", Path::new(program).display());
         return Ok(ExitCode::from(NOT_FOUND));
     }
     let mut command = Command::new(program);
@@ -104,10 +105,10 @@ pub(crate) async fn run(args: LockArgs) -> Result<ExitCode> {
 async fn show(client: &Client, name: &str) -> Result<ExitCode> {
     let found = client.inspect_lock(name.to_owned()).await;
     let Some(lock) = found.map_err(|failed| unanswered(&failed))? else {
-        println!("free");
+        say!("free");
         return Ok(ExitCode::from(1));
     };
-    println!(
+    say!(
         "held by {} under token {}, for {} ms unless it is renewed; {} waiting",
         lock.owner.escape_ascii(),
         lock.token,
@@ -171,9 +172,10 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
         never = tell_who_holds(client, &args.name) => match never {},
     };
     let Some(mut lock) = taken.map_err(|failed| unanswered(&failed))? else {
-        eprintln!(
+        note!(
             "the lock {:?} was not acquired within {}",
-            args.name, args.wait
+            args.name,
+            args.wait
         );
         return Ok(LATE);
     };
@@ -198,7 +200,7 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
         Ok(child) => child,
         Err(error) => {
             free(lock).await;
-            eprintln!("error: cannot run the command: {error}");
+            note!("error: cannot run the command: {error}");
             let is_missing = error.kind() == io::ErrorKind::NotFound;
             return Ok(if is_missing { NOT_FOUND } else { NOT_RUN });
         }
@@ -212,8 +214,10 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
             }
             signal = signals.next() => running.pass_on(signal),
             why = lock.lost() => {
-                eprintln!("error: the lock {:?} is lost: {why}; terminating the command", args.name);
-                running.end(args.grace.0).await?;
+                // Printing can block, and the command must not outlive its lock.
+                let ended = running.end(args.grace.0).await;
+                note!("error: the lock {:?} is lost: {why}; the command was terminated", args.name);
+                ended?;
                 return Ok(TROUBLE);
             }
         }
@@ -223,7 +227,7 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
 /// Releases the lock. If that fails, it expires after its TTL.
 async fn free(lock: Lock) {
     if let Err(failed) = lock.release().await {
-        eprintln!("the lock was not released, and is held until it expires: {failed}");
+        note!("the lock was not released, and is held until it expires: {failed}");
     }
 }
 
@@ -234,7 +238,7 @@ async fn tell_who_holds(client: &Client, name: &str) -> std::convert::Infallible
         && let Ok(Some(lock)) = client.inspect_lock(name.to_owned()).await
     {
         let (owner, before) = (lock.owner.escape_ascii(), lock.waiting);
-        eprintln!("Waiting for {name:?}, held by {owner}; {before} waiting. Ctrl-C cancels.");
+        note!("Waiting for {name:?}, held by {owner}; {before} waiting. Ctrl-C cancels.");
     }
     std::future::pending().await
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use cli_base::say;
 
 use crate::client::{ClientArgs, committed};
 
@@ -63,20 +64,20 @@ pub(crate) async fn run(args: MemberArgs) -> Result<ExitCode> {
             client,
         } => {
             committed(client.connect()?.add_member(id, &address).await)?;
-            println!("node {id} at {address} is a learner now; promote it once it has caught up");
+            say!("node {id} at {address} is a learner now; promote it once it has caught up");
         }
         Change::Promote { id, client } => {
             committed(client.connect()?.promote(id).await)?;
-            println!("node {id} is a voter now");
+            say!("node {id} is a voter now");
         }
         Change::Remove { id, client } => {
             committed(client.connect()?.remove_member(id).await)?;
-            println!("node {id} is no longer a member; it may rejoin with an empty data directory");
+            say!("node {id} is no longer a member; it may rejoin with an empty data directory");
         }
         Change::Replace(args) => replace::run(args).await?,
         Change::Transfer { id, client } => {
             let leader = committed(client.connect()?.transfer_leadership(id).await)?;
-            println!("node {leader} leads now");
+            say!("node {leader} leads now");
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -105,7 +105,8 @@ enum DatabaseCommand {
 /// Runs the command that this process's arguments name, and prints its error, if any.
 #[must_use]
 pub fn main<S: Services>() -> ExitCode {
-    match parse::<S>().and_then(run) {
+    let ran = parse::<S>().and_then(run);
+    match ran.and_then(|code| cli_base::output::check().map(|()| code)) {
         Ok(code) => code,
         Err(error) if error::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {

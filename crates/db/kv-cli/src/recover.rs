@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
+use cli_base::note;
 use kv::survivor::{Lost, Revived, Survivor, SurvivorError};
 
 use crate::counted::counted;
@@ -52,7 +53,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
     }
     check(&survivors, args.force)?;
     for survivor in &survivors {
-        eprintln!("{}", describe(survivor));
+        note!("{}", describe(survivor));
     }
     let best = survivors
         .iter()
@@ -83,7 +84,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         best.expect("it was just found").revive(&args.into)
     };
     let revived = revived.map_err(explain)?;
-    eprintln!(
+    note!(
         "\n{} holds cluster {:016x}: {} as of revision {}, written on {}\n",
         args.into.display(),
         revived.cluster,
@@ -92,14 +93,14 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         Date(revived.date_ms)
     );
     for found in &revived.groups {
-        eprintln!(
+        note!(
             "group {}: as of revision {}, from node {}",
             found.group.get(),
             found.revision.get(),
             found.node.get()
         );
     }
-    eprint!("{}", warning(&revived, &lost));
+    note!("{}", warning(&revived, &lost).trim_end());
     writeln!(
         io::stdout(),
         "\nstart it with\n  kontiki serve --node-id {} --data-dir {}\n\
@@ -147,7 +148,7 @@ fn check(survivors: &[Survivor], force: bool) -> Result<()> {
     let members = survivors.iter().max_by_key(|it| it.last());
     let members = members.map_or(0, |it| it.members().len());
     if let Some(group) = Survivor::group_without_majority(survivors) {
-        eprintln!("group {} has no majority among these nodes", group.get());
+        note!("group {} has no majority among these nodes", group.get());
         return Ok(());
     }
     ensure!(

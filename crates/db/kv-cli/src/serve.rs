@@ -9,6 +9,7 @@ use std::thread;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 pub(crate) use cli_base::process::{READY, Signals};
+use cli_base::say;
 use kv::config::{Cluster, Config, Demand, Reach};
 use kv::http::Recorder;
 use kv::node::Node;
@@ -109,7 +110,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         .await
         .with_context(|| format!("cannot start node {id}"))?;
     let frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;
-    println!("listening: {}", frontends.addresses());
+    say!("listening: {}", frontends.addresses());
     let mut failed = node.failed();
     let handle = node.handle();
     let parent = parent_gone(serve.as_child);
@@ -117,9 +118,9 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         handle.monitor().wait_ready().await;
         let status = handle.monitor().status();
         let leader = status.leader.map_or(0, NodeId::get);
-        println!("{READY}: node {leader} leads cluster {}", status.cluster_id);
+        say!("{READY}: node {leader} leads cluster {}", status.cluster_id);
         if !serve.as_child {
-            println!(
+            say!(
                 "Data in {}. Ctrl-C stops the node; the data stays.",
                 data_dir.display()
             );

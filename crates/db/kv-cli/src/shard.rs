@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use cli_base::say;
 use indicatif::HumanCount;
 use kv::client::{Client, Configuration, Group, SlotRange, shard_change};
 use kv::shards::CONTROLLER;
@@ -292,7 +293,7 @@ pub(crate) async fn run(args: ShardArgs) -> Result<ExitCode> {
         Command::Stay { client } => {
             let change = Change::Stay(pb::Stay {});
             let stays = committed(client.connect()?.change_shards(change, false).await)?;
-            println!("configuration {}: no slot moves", stays.number);
+            say!("configuration {}: no slot moves", stays.number);
             return Ok(ExitCode::SUCCESS);
         }
         Command::Join { join, way } => (join.change(), way),
@@ -317,7 +318,7 @@ pub(crate) async fn run(args: ShardArgs) -> Result<ExitCode> {
             0 => "",
             _ => ", and replicas move to other nodes",
         };
-        println!(
+        say!(
             "configuration {}: {} slots move{changing}",
             next.number,
             HumanCount(next.unsettled.into())
@@ -325,12 +326,12 @@ pub(crate) async fn run(args: ShardArgs) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let end = watch(&client, &next).await?;
-    println!("configuration {}: no migration is pending", next.number);
+    say!("configuration {}: no migration is pending", next.number);
     if let Some(moved) = progress::moved(&end).filter(|_| next.unsettled > 0) {
-        println!("{moved}");
+        say!("{moved}");
     }
     if let Some(node) = drained {
-        println!("node {node} can be removed: `kontiki member remove {node}`");
+        say!("node {node} can be removed: `kontiki member remove {node}`");
     }
     Ok(ExitCode::SUCCESS)
 }

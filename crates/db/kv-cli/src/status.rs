@@ -6,7 +6,7 @@ mod table;
 pub(crate) mod top;
 
 use std::collections::BTreeMap;
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -143,7 +143,7 @@ struct Disk {
 
 pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
     let cluster = LocalSet::new().run_until(collect(&args.client)).await?;
-    let mut out = io::stdout().lock();
+    let mut out = cli_base::output::Report;
     if args.json {
         serde_json::to_writer_pretty(&mut out, &cluster)?;
         writeln!(out)?;

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
+use cli_base::note;
 use kv::client::{Operation, OperationResult, operation, operation_result};
 
 use crate::client::committed;
@@ -54,7 +55,7 @@ pub(crate) async fn run(args: TxnArgs) -> Result<ExitCode> {
     } else {
         request.failure
     };
-    let mut out = io::BufWriter::new(io::stdout().lock());
+    let mut out = io::BufWriter::new(cli_base::output::Report);
     let verdict = if done.succeeded { "SUCCESS" } else { "FAILURE" };
     writeln!(out, "{verdict}")?;
     for (operation, result) in operations.iter().zip(&done.results) {
@@ -100,7 +101,7 @@ fn read_input() -> Result<Vec<u8>> {
         "if they hold: put, get, del, append, incr",
         "if one does not",
     ] {
-        eprintln!("{section} (an empty line ends the list):");
+        note!("{section} (an empty line ends the list):");
         loop {
             let mut line = String::new();
             let length = io::BufRead::read_line(&mut input, &mut line)

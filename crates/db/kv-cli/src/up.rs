@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use cli_base::{note, say};
 use kv::client::{Client, Options};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -122,7 +123,7 @@ pub(crate) async fn run(args: UpArgs, log: &LogArgs) -> Result<ExitCode> {
         cluster.children.push(Some(child));
     }
     drop(sender);
-    println!("{}", greeting(&nodes, plan.tls_dir().as_deref()));
+    say!("{}", greeting(&nodes, plan.tls_dir().as_deref()));
     let deadline = cluster.run(&plan, &mut events, &mut signals).await;
     match deadline {
         Ended::Asked => cluster.stop(&mut events, &mut signals).await,
@@ -202,7 +203,7 @@ impl Cluster {
             (None, Some((_, text))) => text.trim_start_matches(READY).to_owned(),
             (None, None) => String::new(),
         };
-        println!(
+        say!(
             "{READY}{who}; {} of {} nodes serve",
             self.ready.len(),
             plan.count()
@@ -224,7 +225,7 @@ impl Cluster {
                 "{alive} of {total} nodes are not a majority: nothing is served until a restart"
             )
         };
-        eprintln!("node {} has exited: {how}; {rest}", node + 1);
+        note!("node {} has exited: {how}; {rest}", node + 1);
     }
 
     /// Asks every child to stop and waits for them.
@@ -233,7 +234,7 @@ impl Cluster {
         events: &mut mpsc::Receiver<Event>,
         signals: &mut serve::Signals,
     ) -> Result<ExitCode> {
-        println!("stopping");
+        say!("stopping");
         let all = self.children.len();
         for child in self.children.iter_mut().flatten() {
             child.ask_to_stop();
@@ -249,7 +250,7 @@ impl Cluster {
                             self.children[node] = None;
                             match how {
                                 End::InOrder => in_order += 1,
-                                End::Otherwise(_) => eprintln!("node {} has exited: {how}", node + 1),
+                                End::Otherwise(_) => note!("node {} has exited: {how}", node + 1),
                             }
                         }
                         Some(Event::Line { .. }) => {}
@@ -260,9 +261,9 @@ impl Cluster {
         };
         if timeout(STOP_MAX, orderly).await.unwrap_or(false) {
             if in_order == all {
-                println!("stopped: every node shut down cleanly");
+                say!("stopped: every node shut down cleanly");
             } else {
-                println!(
+                say!(
                     "stopped: {in_order} of {all} nodes shut down cleanly; the data of all is safe"
                 );
             }
@@ -285,7 +286,7 @@ async fn begin_groups(plan: &Plan) {
     let Some(groups) = plan.groups else { return };
     let begun = async { shard::begin_with(&Client::new(&plan.client()?)?, groups).await };
     if let Err(error) = begun.await {
-        eprintln!("could not apply --groups: {error:#}");
+        note!("could not apply --groups: {error:#}");
     }
 }
 
@@ -296,7 +297,7 @@ async fn choose_lease(policy: Policy, options: Result<Options>) {
         client::committed(client.set_lease(cluster::policy(policy)).await)
     };
     if let Err(error) = chosen.await {
-        eprintln!("--lease had no effect: {error:#}; try `kontiki cluster lease set`");
+        note!("--lease had no effect: {error:#}; try `kontiki cluster lease set`");
     }
 }
 

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use cli_base::{note, say};
 use kv::client::{User, UserScope};
 
 use crate::client::{ClientArgs, committed};
@@ -118,13 +119,13 @@ pub(crate) async fn run(args: UserArgs) -> Result<ExitCode> {
         }
         Action::List { client } => {
             for user in committed(client.connect()?.users().await)? {
-                println!("{}", describe(&user));
+                say!("{}", describe(&user));
             }
         }
         Action::Remove { names, client } => {
             let wanted = names.len() as u64;
             let removed = committed(client.connect()?.remove_users(names).await)?;
-            println!("removed {removed} of {wanted}");
+            say!("removed {removed} of {wanted}");
             return Ok(ExitCode::from(u8::from(removed == 0)));
         }
         Action::Passwd {
@@ -136,7 +137,7 @@ pub(crate) async fn run(args: UserArgs) -> Result<ExitCode> {
             let password = new_password(new_password_file.as_ref(), &name)?;
             let rules = bytes(vec!["resetpass".to_owned(), format!(">{password}")]);
             committed(connection.set_user(&name, rules, UserScope::Present).await)?;
-            println!("{name} has a new password; connections with the old one have ended");
+            say!("{name} has a new password; connections with the old one have ended");
         }
         Action::Allow {
             name,
@@ -165,11 +166,11 @@ async fn add(
     let password = new_password(password_file, name)?;
     let rules = [words(&["on"]), vec![format!(">{password}")], permissions].concat();
     let added = connection.set_user(name, bytes(rules), UserScope::New);
-    println!("{}", describe(&committed(added.await)?));
+    say!("{}", describe(&committed(added.await)?));
     let users = connection.users().await.committed().unwrap_or_default();
     let is_open = |user: &User| user.name == DEFAULT_USER && user.on && user.needs_no_password;
     if users.iter().any(is_open) {
-        eprintln!(
+        note!(
             "note: clients on a node's own machine still need no password; \
              `kontiki user allow default off --user NAME` ends that"
         );
@@ -180,7 +181,7 @@ async fn add(
 async fn change(client: &ClientArgs, name: &str, rules: Vec<String>) -> Result<()> {
     let connection = client.connect()?;
     let changed = connection.set_user(name, bytes(rules), UserScope::Present);
-    println!("{}", describe(&committed(changed.await)?));
+    say!("{}", describe(&committed(changed.await)?));
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use clap::Args;
+use cli_base::note;
 use kv::client::{Change, change};
 use serde::Serialize;
 use tonic::Code;
@@ -153,7 +154,7 @@ pub(crate) async fn run(args: WatchArgs) -> Result<ExitCode> {
             anyhow!(Hint::new(failed.to_string(), hint))
         })?;
         if !core::mem::replace(&mut is_greeted, true) {
-            eprintln!(
+            note!(
                 "Watching from revision {}. Ctrl-C ends it.",
                 Start(watch.places())
             );

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use cli_base::say;
 use geo::proto as pb;
 
 use super::At;
@@ -22,9 +23,10 @@ pub(super) async fn backup(args: BackupArgs) -> Result<ExitCode> {
     let (stream, file) = (args.at.answer(response)?.into_inner(), args.file.display());
     let saved = geo::backup::save(stream, &args.file).await;
     let saved = saved.with_context(|| format!("cannot write {file}"))?;
-    println!(
+    say!(
         "saved region {} to {file}: {} bytes",
-        saved.region, saved.bytes
+        saved.region,
+        saved.bytes
     );
     Ok(ExitCode::SUCCESS)
 }
@@ -42,6 +44,6 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     let (file, dir) = (args.file.display(), args.data_dir.display());
     let restored = geo::backup::restore(&args.file, &args.data_dir);
     let region = (restored.with_context(|| format!("cannot restore {file} into {dir}"))?).region;
-    println!("restored region {region}; start it with --region {region} --data-dir {dir}");
+    say!("restored region {region}; start it with --region {region} --data-dir {dir}");
     Ok(ExitCode::SUCCESS)
 }

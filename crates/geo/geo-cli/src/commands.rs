@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
+use cli_base::note;
 use geo::proto as pb;
 use tonic::{Code, Request};
 
@@ -46,7 +47,7 @@ pub(super) async fn get(args: GetArgs) -> Result<ExitCode> {
         .at
         .answer(args.at.client()?.get(args.key.clone()).await)?;
     let Some(value) = found else {
-        eprintln!("{:?} does not exist", args.key);
+        note!("{:?} does not exist", args.key);
         return Ok(ExitCode::from(NO));
     };
     let mut out = io::stdout().lock();
@@ -353,13 +354,13 @@ pub(super) async fn account(args: AccountArgs) -> Result<ExitCode> {
     if let Err(status) = &outcome
         && status.code() == Code::FailedPrecondition
     {
-        eprintln!("{}", status.message());
+        note!("{}", status.message());
         return Ok(ExitCode::from(NO));
     }
     let pb::AccountResponse { total, here } = at.answer(outcome)?.into_inner();
     writeln!(io::stdout(), "{total}")?;
     if here < total {
-        eprintln!("{here} of it can be spent in this region immediately");
+        note!("{here} of it can be spent in this region immediately");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -445,12 +446,12 @@ pub(super) async fn forget(args: ForgetArgs) -> Result<ExitCode> {
     }
     let status = stub.status(pb::StatusRequest {}).await;
     if status.is_ok_and(|status| status.get_ref().region == args.region) {
-        eprintln!(
+        note!(
             "region {:?} cannot forget itself: stop it, and send this command to another region",
             args.region
         );
     } else {
-        eprintln!("there is no region {:?}", args.region);
+        note!("there is no region {:?}", args.region);
     }
     Ok(ExitCode::from(NO))
 }

@@ -1,9 +1,4 @@
 //! `kontiki geo`: the multi-region store.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the command line owns the terminal"
-)]
 
 mod backup;
 mod commands;

@@ -10,6 +10,7 @@ use clap::Args;
 use cli_base::error::Hint;
 use cli_base::http::{check_addresses, join_port};
 use cli_base::process::{READY, Signals};
+use cli_base::say;
 use geo::{Allocator, Local, Options, Server, StartError};
 use listen::{Allowance, Demand, Reach, Tls};
 use mud::Classic;
@@ -156,7 +157,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         .await
         .with_context(|| format!("cannot start region {region}"))?;
     if let Some(address) = server.http_address() {
-        println!("The console is at {scheme}://{address}/");
+        say!("The console is at {scheme}://{address}/");
     }
     let actors = server.actors();
     let places = match actors {
@@ -168,7 +169,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         .resp_address()
         .map(|it| format!("; Redis clients connect to {it}"));
     let redis = redis.unwrap_or_default();
-    println!(
+    say!(
         "{READY}: region {region}; others join it at {}, {places}{redis}",
         advertised.unwrap_or_else(|| server.address().to_string())
     );

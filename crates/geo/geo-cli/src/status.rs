@@ -62,7 +62,7 @@ struct Region {
 pub(super) async fn run(args: StatusArgs) -> Result<ExitCode> {
     let response = args.at.stub()?.status(pb::StatusRequest {}).await;
     let status = of_response(args.at.answer(response)?.into_inner());
-    let mut out = io::stdout().lock();
+    let mut out = cli_base::output::Report;
     if args.json {
         serde_json::to_writer_pretty(&mut out, &status)?;
         writeln!(out)?;

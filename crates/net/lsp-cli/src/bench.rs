@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use clap::Args;
+use cli_base::note;
 use cli_base::process::Signals;
 use hdrhistogram::Histogram;
 use lsp::{Client, Server, Stats};
@@ -113,7 +114,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
     let client = tokio::select! {
         client = target.connect(config) => client?,
         () = signals.asked() => {
-            eprintln!("interrupted before connecting: nothing was measured");
+            note!("interrupted before connecting: nothing was measured");
             return Ok(ExitCode::from(1));
         }
     };
@@ -175,17 +176,17 @@ async fn measure(
     let stats = client.stats();
     let missing = written.load(Ordering::Acquire) - echoes.count;
     if missing > 0 {
-        eprintln!("{} without an echo: not counted", counted(missing));
+        note!("{} without an echo: not counted", counted(missing));
     }
     let outcome = echoes.outcome(args.bytes, stats);
     match tokio::time::timeout(GRACE, ending::close(&client, signals)).await {
         Ok(delivery) => {
             let delivery = delivery?;
             if delivery != Delivery::Whole {
-                eprintln!("{delivery}");
+                note!("{delivery}");
             }
         }
-        Err(_) => eprintln!("the peer did not acknowledge every message"),
+        Err(_) => note!("the peer did not acknowledge every message"),
     }
     Ok(outcome)
 }

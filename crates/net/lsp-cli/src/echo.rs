@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
+use cli_base::note;
 use cli_base::process::Signals;
 use lsp::{ConnError, ConnId, Server, WriteError};
 use lsp_core::limits::PAYLOAD_BYTES_MAX;
@@ -37,7 +38,7 @@ pub(crate) async fn run(args: EchoArgs) -> Result<ExitCode> {
         () = signals.asked() => {}
     }
     let delivery = ending::close_server(&server, echoed.clients, &mut signals).await?;
-    eprintln!("echoed {}; {delivery}", counted(echoed.messages));
+    note!("echoed {}; {delivery}", counted(echoed.messages));
     Ok(delivery.code())
 }
 
@@ -62,14 +63,14 @@ pub(super) async fn echo(server: &Server, quiet: bool, echoed: &mut Echoed) -> R
                     let address = server.remote_addr(id);
                     let address = address.map_or_else(String::new, |a| format!(" from {a}"));
                     let version = server.stats(id).and_then(|stats| stats.version);
-                    eprintln!("{id}: connected{address}, {}", version_name(version));
+                    note!("{id}: connected{address}, {}", version_name(version));
                 }
                 match server.write(id, message).await {
                     Ok(()) => echoed.messages += 1,
                     // A read reports the lost connection.
                     Err(WriteError::Lost | WriteError::Unknown { .. }) => {}
                     Err(error @ WriteError::TooLong { .. }) => {
-                        eprintln!("{id}: cannot send the echo: {error}");
+                        note!("{id}: cannot send the echo: {error}");
                         // The connection may be gone by now.
                         let _closed = server.close_conn(id);
                     }
@@ -84,7 +85,7 @@ pub(super) async fn echo(server: &Server, quiet: bool, echoed: &mut Echoed) -> R
                         ConnError::Lost => "gone",
                         ConnError::Closed => "closed locally",
                     };
-                    eprintln!("{id}: {how}");
+                    note!("{id}: {how}");
                 }
             }
         }

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
+use cli_base::note;
 use cli_base::process::Signals;
 use lsp::{Client, CloseError, ConnId, Server};
 
@@ -92,7 +93,7 @@ async fn drain(
             () = &mut asked => return Ok(Delivery::Unawaited { messages }),
             () = tokio::time::sleep(SILENT), if !said && messages > 0 => {
                 let messages = counted(messages as u64);
-                eprintln!("waiting for the peer to acknowledge {messages}; Ctrl-C exits now");
+                note!("waiting for the peer to acknowledge {messages}; Ctrl-C exits now");
                 said = true;
             }
         }

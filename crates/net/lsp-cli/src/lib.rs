@@ -1,5 +1,4 @@
 //! `kontiki lsp`: sends and receives messages over UDP, and diagnoses the path.
-#![expect(clippy::print_stderr, reason = "the command line owns the terminal")]
 
 mod bench;
 mod echo;
@@ -16,6 +15,7 @@ use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand, ValueEnum};
 use cli_base::address::resolve;
 use cli_base::error::Hint;
+use cli_base::note;
 use cli_base::process::runtime;
 use listen::Reach;
 use lsp::{Client, Config, ConnectError, KEY_BYTES, Protocol, PublicKey, Server, Version};
@@ -154,10 +154,10 @@ impl ListenArgs {
         let address = self.address()?;
         let speaks_v2 = config.core.protocol != Protocol::V1;
         let server = Server::bind(address, config).await?;
-        eprintln!("listening on {}", server.local_addr());
+        note!("listening on {}", server.local_addr());
         if speaks_v2 {
             let key = hex::encode(server.public_key().as_bytes());
-            eprintln!("to authenticate this server, clients pass --server-key {key}");
+            note!("to authenticate this server, clients pass --server-key {key}");
         }
         Ok(server)
     }

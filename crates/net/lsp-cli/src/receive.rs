@@ -10,6 +10,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
+use cli_base::note;
 use cli_base::process::Signals;
 use indicatif::ProgressBar;
 use lsp::{ConnError, ConnId, Server};
@@ -87,7 +88,7 @@ async fn lines(server: &Server, signals: &mut Signals) -> Result<ExitCode> {
     } else {
         "; more were in flight, and are lost"
     };
-    eprintln!("received {}{more}", counted(printed.messages));
+    note!("received {}{more}", counted(printed.messages));
     Ok(delivery.code())
 }
 
@@ -117,12 +118,12 @@ impl Printed {
             Ok(message) => message,
             Err(end) => {
                 let messages = self.clients.remove(&id).unwrap_or(0);
-                eprintln!("{id}: {end}, after {}", counted(messages));
+                note!("{id}: {end}, after {}", counted(messages));
                 return Ok(());
             }
         };
         if !self.clients.contains_key(&id) && serde_json::from_slice::<Header>(&message).is_ok() {
-            eprintln!("{id}: refused a file; pass `--into FILE` to accept one");
+            note!("{id}: refused a file; pass `--into FILE` to accept one");
             return refuse(
                 server,
                 id,
@@ -175,12 +176,12 @@ async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<Exi
     }
     let delivery = ending::close_server(server, client, signals).await;
     let Some(stored) = stored else {
-        eprintln!("interrupted: no file was stored");
+        note!("interrupted: no file was stored");
         return Ok(ExitCode::from(1));
     };
     stored?;
     if delivery? != Delivery::Whole {
-        eprintln!("the file is stored, but its sender may not know it");
+        note!("the file is stored, but its sender may not know it");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -207,7 +208,7 @@ async fn receive_file(
                 // Reject this client, but keep waiting for the real sender.
                 Err(error) => {
                     let why = format!("{error:#}");
-                    eprintln!("{id}: refused: {why}");
+                    note!("{id}: refused: {why}");
                     refuse(server, id, &why).await?;
                 }
             },

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
 use cli_base::error::Hint;
+use cli_base::note;
 use cli_base::process::Signals;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use lsp::{Client, Config, Version};
@@ -102,7 +103,7 @@ pub(crate) async fn run(args: SendArgs) -> Result<ExitCode> {
     let client = tokio::select! {
         client = args.server.connect(config) => client?,
         () = signals.asked() => {
-            eprintln!("interrupted before connecting: nothing was sent");
+            note!("interrupted before connecting: nothing was sent");
             return Ok(ExitCode::from(1));
         }
     };
@@ -135,9 +136,7 @@ async fn file(client: &Client, source: Source, signals: &mut Signals) -> Result<
     let closed = ending::close(client, signals).await;
     let Some(stored) = stored else {
         let bytes = bar.length().unwrap_or(0);
-        eprintln!(
-            "interrupted after {sent} of {bytes} bytes: the receiver did not confirm the file"
-        );
+        note!("interrupted after {sent} of {bytes} bytes: the receiver did not confirm the file");
         return Ok(ExitCode::from(1));
     };
     let (bytes, took) = stored?;
@@ -219,7 +218,7 @@ pub(super) fn print_rate(did: &str, bytes: u64, took: Duration) {
     let seconds = took.as_secs_f64().max(1e-9);
     #[expect(clippy::cast_precision_loss, reason = "for people")]
     let megabits = bytes as f64 * 8.0 / 1e6 / seconds;
-    eprintln!("{did} {bytes} bytes in {seconds:.2} s: goodput {megabits:.2} Mbit/s");
+    note!("{did} {bytes} bytes in {seconds:.2} s: goodput {megabits:.2} Mbit/s");
 }
 
 async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
@@ -235,7 +234,7 @@ async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
     };
     let delivery = ending::close(client, signals).await?;
     if interrupted || delivery != Delivery::Whole {
-        eprintln!("sent {}; {delivery}", counted(sent));
+        note!("sent {}; {delivery}", counted(sent));
     }
     Ok(delivery.code())
 }

@@ -14,6 +14,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use cli_base::address::resolve;
+use cli_base::note;
 use cli_base::process::Signals;
 use stdx::Prng;
 use tokio::net::UdpSocket;
@@ -72,7 +73,7 @@ pub(crate) async fn run(args: TraceArgs) -> Result<ExitCode> {
         (0.0..=100.0).contains(&args.lose),
         "--lose must be between 0 and 100"
     );
-    eprintln!("relaying {} to {}", socket.local_addr()?, args.server);
+    note!("relaying {} to {}", socket.local_addr()?, args.server);
     let mut relay = Relay {
         socket: Arc::new(socket),
         server,
@@ -194,7 +195,7 @@ impl Relay {
             return Ok(false);
         }
         let server = Arc::new(Server::reach(&self.server).await?);
-        eprintln!("c{number} is {client}");
+        note!("c{number} is {client}");
         for at in 0..server.sockets.len() {
             self.back.spawn(back(
                 (Arc::clone(&server), at),
@@ -313,9 +314,11 @@ impl Timeline {
 
     fn summary(&self) {
         for (at, way) in ["to the server", "to clients"].into_iter().enumerate() {
-            eprintln!(
+            note!(
                 "{way}: {} packets, {} bytes, {} lost here",
-                self.packets[at], self.bytes[at], self.lost[at]
+                self.packets[at],
+                self.bytes[at],
+                self.lost[at]
             );
         }
     }

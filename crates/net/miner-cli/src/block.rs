@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use cli_base::error::Hint;
+use cli_base::{note, say};
 use miner::address::{self, AddressError, ScriptKind};
 use miner::block::{Hashed, search};
 use miner::client::{Job, Outcome};
@@ -125,18 +126,18 @@ async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
     match find(args, header, target).await? {
         Found::Nonce(nonce) => {
             let header = header.with_nonce(nonce);
-            println!("nonce  {nonce}\nhash   {}\nheader {header}", header.hash());
+            say!("nonce  {nonce}\nhash   {}\nheader {header}", header.hash());
             Ok(ExitCode::SUCCESS)
         }
         Found::Nothing => {
             let (from, to) = (args.from, args.to);
-            println!("no nonce from {from} to {to} meets the target {target}");
+            say!("no nonce from {from} to {to} meets the target {target}");
             Ok(ExitCode::from(1))
         }
         Found::Interrupted => Ok(super::interrupted()),
         Found::Unreachable => Ok(ExitCode::from(1)),
         Found::Disconnected => {
-            println!("Disconnected");
+            say!("Disconnected");
             Ok(ExitCode::from(1))
         }
     }
@@ -150,7 +151,7 @@ pub(super) fn warn_of(script: &[u8]) {
         ScriptKind::BareKey => "looks like a bare public key, not an output script",
         ScriptKind::Other => "is not a standard output script",
     };
-    eprintln!(
+    note!(
         "warning: --pay-to {what}. It is used as given, so the reward may be unspendable, or \
          spendable by anyone: pass an address instead"
     );
@@ -178,11 +179,11 @@ async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> R
             Found::Nonce(nonce) => {
                 let header = header.with_nonce(nonce);
                 let (height, hash) = (template.height(), header.hash());
-                eprintln!("block {height}: {hash}, nonce {nonce}, extra nonce {extra_nonce}");
+                note!("block {height}: {hash}, nonce {nonce}, extra nonce {extra_nonce}");
                 let block = template.block(header, extra_nonce);
-                println!("{}", template::hex(&block));
+                say!("{}", template::hex(&block));
                 if let Some(argument) = template.submission() {
-                    println!("{argument}");
+                    say!("{argument}");
                 }
                 return Ok(ExitCode::SUCCESS);
             }
@@ -191,7 +192,7 @@ async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> R
             Found::Unreachable => return Ok(ExitCode::from(1)),
             Found::Disconnected => {
                 // Standard output is the block.
-                eprintln!("Disconnected");
+                note!("Disconnected");
                 return Ok(ExitCode::from(1));
             }
         }

@@ -1,9 +1,4 @@
 //! `kontiki miner`: the proof-of-work pool, and a search for Bitcoin headers.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the command line owns the terminal"
-)]
 
 mod block;
 mod monitoring;
@@ -24,6 +19,7 @@ use cli_base::http::HttpArgs;
 use cli_base::log::announce;
 use cli_base::process::{Signals, runtime};
 use cli_base::secret::random;
+use cli_base::{note, say};
 use kv::store::{Location, Store};
 use listen::Reach;
 use lsp::{KEY_BYTES, SecretKey};
@@ -266,8 +262,12 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
     let (reach, pool) = (Reach::of_flag(args.insecure_listen), args.pool());
     listen::allowed(&listen.to_string(), reach)?;
     let http = args.http.bind(reach, None)?;
-    let stratum = stratum::Pool::open(args.stratum, reach).await?;
     let mut signals = Signals::new()?;
+    // Dropping it ends a --template-command, which a terminal's signal does not reach.
+    let stratum = tokio::select! {
+        stratum = stratum::Pool::open(args.stratum, reach) => stratum?,
+        () = signals.asked() => return Ok(ExitCode::SUCCESS),
+    };
     let store = match &args.data_dir {
         None => None,
         Some(location) => Some(
@@ -289,7 +289,7 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
         seed: u64::from_ne_bytes(random()?),
     };
     let server = miner::Server::bind(config).await.context("cannot start")?;
-    println!("Server listening on {}", server.local_addr());
+    say!("Server listening on {}", server.local_addr());
     let _serving = http.serve(server.monitor());
     let stop = async {
         match stratum {
@@ -379,11 +379,11 @@ async fn client(args: ClientArgs) -> Result<ExitCode> {
     };
     Ok(match ask(&job, &args.server).await? {
         Asked::Outcome(Outcome::Result(best)) => {
-            println!("Result {} {}", best.hash, best.nonce);
+            say!("Result {} {}", best.hash, best.nonce);
             ExitCode::SUCCESS
         }
         Asked::Outcome(Outcome::Disconnected) => {
-            println!("Disconnected");
+            say!("Disconnected");
             ExitCode::from(1)
         }
         Asked::Unreachable => ExitCode::from(1),
@@ -423,16 +423,16 @@ async fn ask(job: &Job, server: &str) -> Result<Asked> {
 
 /// Reports that the client was interrupted.
 fn interrupted() -> ExitCode {
-    eprintln!("interrupted: no result");
+    note!("interrupted: no result");
     ExitCode::from(1)
 }
 
 fn speed(args: &SpeedArgs) -> Result<ExitCode> {
     let span = Duration::from_millis(args.span_ms.max(1));
-    println!("{:<10} {:<10} {:>12}", "problem", "kernel", "million/s");
+    say!("{:<10} {:<10} {:>12}", "problem", "kernel", "million/s");
     for (problem, name) in [(Problem::Cmu, "cmu"), (Problem::Bitcoin, "bitcoin")] {
         for speed in Kernel::measure(problem, span) {
-            println!(
+            say!(
                 "{name:<10} {:<10} {:>12.1}",
                 speed.kernel,
                 speed.per_second / 1e6

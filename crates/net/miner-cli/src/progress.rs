@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
+use cli_base::note;
 use indicatif::{ProgressBar, ProgressStyle};
 use miner::client::{Job, News};
 use miner_core::Progress;
@@ -34,7 +35,7 @@ impl Bar {
         self.pace.note(Instant::now(), done);
         let message = self.pace.message(total.saturating_sub(done));
         if !std::io::stderr().is_terminal() {
-            eprintln!("{done} of {total}, {message}");
+            note!("{done} of {total}, {message}");
             return;
         }
         let style = ProgressStyle::with_template("{bar:40} {percent:>3}% {msg}");
@@ -129,8 +130,8 @@ impl<'a> Watch<'a> {
     /// Prints a line above the bar.
     fn say(&self, line: &str) {
         match &self.bar {
-            Some(bar) => bar.bar.suspend(|| eprintln!("{line}")),
-            None => eprintln!("{line}"),
+            Some(bar) => bar.bar.suspend(|| note!("{line}")),
+            None => note!("{line}"),
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
+use cli_base::say;
 use cli_base::secret::random;
 use listen::{Listener, Reach};
 use miner::stratum::Config;
@@ -97,7 +98,7 @@ impl Pool {
             first: (json, template),
             extranonce,
         } = self;
-        println!("Stratum listening on {}", listener.local_addr());
+        say!("Stratum listening on {}", listener.local_addr());
         let delivery = Delivery::new(&args, &template);
         let (publish, templates) = watch::channel(Arc::new(template));
         let (blocks, found) = mpsc::channel(BLOCKS_MAX);

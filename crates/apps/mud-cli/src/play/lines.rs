@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::Result;
+use cli_base::{note, say};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::sync::mpsc::{self, error::SendError};
 use tokio::time::{Instant, sleep_until};
@@ -59,9 +60,9 @@ pub(super) async fn play(
         match heard {
             Some(News::Text(pieces)) => {
                 let text: String = pieces.into_iter().map(|(_, text)| text).collect();
-                println!("{text}");
+                say!("{text}");
             }
-            Some(News::Prompt(prompt)) if prompt != "> " => println!("{}", prompt.trim_end()),
+            Some(News::Prompt(prompt)) if prompt != "> " => say!("{}", prompt.trim_end()),
             Some(News::Secret(on)) => {
                 was_asked |= on;
                 terminal.hide(on)?;
@@ -69,7 +70,7 @@ pub(super) async fn play(
             Some(News::Vitals(_)) => (is_playing, has_played) = (true, true),
             Some(News::Connected(false)) => {
                 is_playing = false;
-                println!("The connection is lost. Trying again.");
+                say!("The connection is lost. Trying again.");
             }
             Some(News::End(_)) | None => break,
             Some(_) => {}
@@ -121,7 +122,7 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         if let Err(error) = self.hide(false) {
-            eprintln!("cannot restore terminal echo; run `stty echo`: {error}");
+            note!("cannot restore terminal echo; run `stty echo`: {error}");
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use anyhow::Result;
+use cli_base::say;
 use mud_core::Vitals;
 use mud_core::paint::number;
 use ratatui::Frame;
@@ -77,7 +78,7 @@ pub(super) async fn play(
     outcome?;
     if let Some(last) = app.log.back() {
         let text: String = last.iter().map(|(_, text)| text.as_str()).collect();
-        println!("{text}");
+        say!("{text}");
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Contents;
 use bytes::{Bytes, BytesMut};
 use clap::Args;
+use cli_base::note;
 use indicatif::ProgressBar;
 use kv::client::{Client, Options, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
 use kv_core::StateMachine;
@@ -89,7 +90,7 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
     };
     if let Err(error) = filled {
         // This waits for a leader, which may be unreachable.
-        eprintln!("aborting the restore; Ctrl-C exits without waiting for the cluster");
+        note!("aborting the restore; Ctrl-C exits without waiting for the cluster");
         let failure = tokio::select! {
             failure = restoring.abandon(count) => failure,
             () = signals.insisted() => Some(OUTCOME_UNKNOWN),
@@ -98,7 +99,7 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
             return Err(error.context(Hint::new(text, "try again")));
         }
     }
-    eprintln!(
+    note!(
         "{} in {:.1} s",
         counted(count, "record"),
         began.elapsed().as_secs_f64()
@@ -132,7 +133,7 @@ pub fn check(place: &Place) -> Result<Checked> {
     let mut state = BytesMut::new();
     contents.machine().encode(&mut state);
     if lacks_slots(contents.machine()) {
-        eprintln!("warning: {LACKS_SLOTS}; the other keys are restored");
+        note!("warning: {LACKS_SLOTS}; the other keys are restored");
     }
     while let Some(records) = contents.next().map_err(unreadable)? {
         require_supported(records)?;

@@ -10,7 +10,7 @@ use io_formats::progress::Cancel;
 use tokio::sync::{mpsc, oneshot};
 
 use super::place::Place;
-use crate::error::Hint;
+use crate::error::{Hint, is_broken_pipe};
 use crate::serve::Signals;
 
 /// The name of this module in log lines and in `--log-level` filters.
@@ -82,7 +82,13 @@ impl Writer {
             signals.insisted().await;
         };
         tokio::select! {
-            written = self.written => written.context("the writer failed")?,
+            written = self.written => match written.context("the writer failed")? {
+                // For other commands, a closed pipe means that the reader has all it wants.
+                Err(error) if is_broken_pipe(&error) => {
+                    Err(anyhow!("the backup is incomplete: its reader has closed the pipe"))
+                }
+                written => written,
+            },
             () = stopped => Err(anyhow!("interrupted twice: the backup may or may not exist")),
         }
     }

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use cli_base::say;
 
 use crate::client::{ClientArgs, committed};
 use crate::cluster::newest_status;
@@ -52,10 +53,10 @@ pub(super) async fn run(args: ZonesArgs) -> Result<ExitCode> {
     };
     let status = newest_status(&client).await?;
     if status.preferred_zones.is_empty() {
-        println!("prefer (none)");
+        say!("prefer (none)");
     } else {
-        println!("prefer {}", status.preferred_zones.join(","));
+        say!("prefer {}", status.preferred_zones.join(","));
     }
-    println!("commit {}", status.commit_zones.max(1));
+    say!("commit {}", status.commit_zones.max(1));
     Ok(ExitCode::SUCCESS)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
+use cli_base::{note, say};
 use kv::client::shard_change::Change;
 use kv::client::{Client, Configuration, Outcome, StatusResponse};
 use kv_proto::shard::v1 as pb;
@@ -69,10 +70,10 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
         committed(client.change_shards(refill, false).await)?;
     }
     if args.learner {
-        println!("node {id} at {address} is a learner now; start it with an empty data directory");
+        say!("node {id} at {address} is a learner now; start it with an empty data directory");
         return Ok(());
     }
-    eprintln!(
+    note!(
         "waiting for node {id} at {address} to catch up; if it is not running, start it with an \
          empty data directory"
     );
@@ -82,7 +83,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
         it.before.is_empty() && (!is_short || it.nodes.contains(&id))
     };
     wait_for_groups(&client, is_restored).await?;
-    println!("node {id} is replaced: it has caught up and votes again");
+    say!("node {id} is replaced: it has caught up and votes again");
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
+use cli_base::note;
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressStyle};
 use kv::client::{Configuration, Departure};
 use serde::Serialize;
@@ -181,7 +182,7 @@ impl Display {
             }
             Place::Lines { last, text } => {
                 if last.elapsed() >= LINE_EVERY && words != *text {
-                    eprintln!("{words}");
+                    note!("{words}");
                     (*last, *text) = (Instant::now(), words);
                 }
             }

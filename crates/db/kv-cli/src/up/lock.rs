@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use cli_base::note;
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::error::Hint;
@@ -58,7 +59,7 @@ impl Claim {
         );
         let nodes = open(NODES_FILE)?;
         if !lock(&nodes, Duration::ZERO).with_context(failed)? {
-            eprintln!("waiting for the nodes of a `kontiki up` that was killed: they are stopping");
+            note!("waiting for the nodes of a `kontiki up` that was killed: they are stopping");
             ensure!(
                 lock(&nodes, NODES_TIMEOUT).with_context(failed)?,
                 Hint::new(
