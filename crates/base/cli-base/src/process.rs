@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{self, Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
 
@@ -17,7 +17,8 @@ pub const READY: &str = "ready";
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    hang_up: Signal,
+    /// `None` under `nohup`.
+    hang_up: Option<Signal>,
 }
 
 impl Signals {
@@ -28,19 +29,25 @@ impl Signals {
     /// If the system refuses a handler.
     pub fn new() -> Result<Self> {
         let listen = |kind| signal(kind).context("cannot install signal handlers");
+        let hang_up = (!monitor::is_hangup_ignored()).then(|| listen(SignalKind::hangup()));
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
-            hang_up: listen(SignalKind::hangup())?,
+            hang_up: hang_up.transpose()?,
         })
     }
 
     /// Waits for a stop signal.
     pub async fn asked(&mut self) {
+        self.next().await;
+    }
+
+    /// Waits for a stop signal, and returns it.
+    pub async fn next(&mut self) -> process::Signal {
         tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            _ = self.hang_up.recv() => {}
+            _ = self.interrupt.recv() => process::Signal::INT,
+            _ = self.terminate.recv() => process::Signal::TERM,
+            Some(()) = async { self.hang_up.as_mut()?.recv().await } => process::Signal::HUP,
         }
     }
 

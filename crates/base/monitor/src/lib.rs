@@ -4,6 +4,7 @@
 //! checks and the console's scripts need no authentication.
 
 mod console;
+mod hangup;
 pub mod log;
 mod port;
 mod request;
@@ -12,6 +13,7 @@ use core::future::ready;
 
 pub use console::{Console, Problem};
 pub use exposition::{Exposition, label};
+pub use hangup::is_hangup_ignored;
 use listen::Boxed;
 pub use port::{Port, Serving};
 pub use request::{Refusal, Request};

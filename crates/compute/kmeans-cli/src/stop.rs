@@ -2,28 +2,20 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
-use tokio::signal::unix::{SignalKind, signal};
+use anyhow::Result;
+use cli_base::process::Signals;
 
 /// Waits for SIGINT, SIGTERM or SIGHUP, and returns the exit code that a shell reports for it.
 pub(super) async fn interrupted() -> Result<ExitCode> {
-    let listen = |kind| signal(kind).context("cannot watch for signals");
-    let (mut interrupt, mut terminate) = (
-        listen(SignalKind::interrupt())?,
-        listen(SignalKind::terminate())?,
-    );
-    let hangup = (!launch::is_hangup_ignored()).then(|| listen(SignalKind::hangup()));
-    let mut hangup = hangup.transpose()?;
-    Ok(ExitCode::from(tokio::select! {
-        _ = interrupt.recv() => 130,
-        _ = terminate.recv() => 143,
-        Some(()) = async { hangup.as_mut()?.recv().await } => 129,
-    }))
+    let signal = Signals::new()?.next().await;
+    Ok(ExitCode::from(u8::try_from(128 + signal.as_raw())?))
 }
 
 #[cfg(test)]
 mod tests {
     use std::process::{self, Command};
+
+    use tokio::signal::unix::{SignalKind, signal};
 
     use super::*;
 

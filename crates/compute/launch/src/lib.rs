@@ -22,17 +22,6 @@ pub const PREEMPTED_EXIT_CODE: u8 = 143;
 /// How long a job waits by default while it has no worker, in seconds.
 pub const QUEUE_SECONDS: u32 = 3_600;
 
-/// Whether SIGHUP is ignored, as under `nohup`. Otherwise a command must handle it, to remove its
-/// workers when the terminal closes.
-#[must_use]
-pub fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // SIGHUP is signal 1, the lowest bit.
-    ignored.is_some_and(|mask| mask & 1 == 1)
-}
-
 /// Why workers cannot be run.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]

@@ -11,12 +11,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use clap::Args;
+use cli_base::process::Signals;
 use cli_base::{note, say};
 use kv::client::Client;
 use kv::lock::{Lock, LockOptions};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::{Child, Command};
-use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
 use crate::client::{ClientArgs, unanswered};
@@ -127,34 +127,9 @@ fn is_there(program: &OsStr) -> bool {
     env::split_paths(&path).any(|dir| dir.join(program).exists())
 }
 
-/// The signals that this process handles.
-struct Signals {
-    interrupt: unix::Signal,
-    terminate: unix::Signal,
-    hang_up: unix::Signal,
-}
-
-impl Signals {
-    fn new() -> io::Result<Self> {
-        Ok(Self {
-            interrupt: unix::signal(SignalKind::interrupt())?,
-            terminate: unix::signal(SignalKind::terminate())?,
-            hang_up: unix::signal(SignalKind::hangup())?,
-        })
-    }
-
-    async fn next(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => Signal::INT,
-            _ = self.terminate.recv() => Signal::TERM,
-            _ = self.hang_up.recv() => Signal::HUP,
-        }
-    }
-}
-
 /// Acquires the lock, runs the command, and releases the lock.
 async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<u8> {
-    let mut signals = Signals::new().context("cannot install signal handlers")?;
+    let mut signals = Signals::new()?;
     let owner = Bytes::from(owner());
     let options = LockOptions {
         ttl: args.ttl.0,

@@ -20,7 +20,7 @@ impl Signals {
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
-            hangup: if launch::is_hangup_ignored() {
+            hangup: if monitor::is_hangup_ignored() {
                 None
             } else {
                 Some(listen(SignalKind::hangup())?)
