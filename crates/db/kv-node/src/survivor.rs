@@ -10,6 +10,7 @@ mod groups;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -363,15 +364,15 @@ fn stage(
     }
     let into = &copy::replaceable(into)?;
     let mut name = into.file_name().unwrap_or_default().to_owned();
-    name.push(".part");
+    // A fixed name could be another run's, or the user's.
+    name.push(format!(".part-{:016x}", RandomState::new().hash_one(())));
     let staged = into.with_file_name(name);
-    copy::remove(&staged)?;
     let revived = make(&staged).and_then(|revived| {
         copy::rename(&staged, into)?;
         Ok(revived)
     });
     if revived.is_err() {
-        // The first error is the more useful one; a later attempt retries the removal.
+        // The first error is the more useful one.
         let _left = copy::remove(&staged);
     }
     revived
