@@ -153,7 +153,9 @@ struct Arriving {
 
 /// Receives one file into a temporary file beside `path`, and renames it when it is complete.
 async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<ExitCode> {
-    let temporary = path.with_added_extension("part");
+    // A fixed name could be another receiver's, or the user's.
+    let suffix = hex::encode(cli_base::secret::random::<4>()?);
+    let temporary = path.with_added_extension(format!("part-{suffix}"));
     let mut arriving = None;
     let stored = tokio::select! {
         stored = receive_file(server, &temporary, path, &mut arriving) => Some(stored),
@@ -250,7 +252,7 @@ fn header(first: &Bytes) -> Result<Header> {
 fn begin(from: ConnId, header: &Header, temporary: &Path) -> Result<Arriving> {
     Ok(Arriving {
         from,
-        file: File::create(temporary).with_context(|| temporary.display().to_string())?,
+        file: File::create_new(temporary).with_context(|| temporary.display().to_string())?,
         bytes: 0,
         expected: header.bytes,
         bar: progress(header.bytes, "receiving")?,

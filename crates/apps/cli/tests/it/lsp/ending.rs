@@ -205,7 +205,7 @@ fn an_unfinished_file_leaves_nothing_behind_and_both_ends_say_so() {
         client.write(header).await.unwrap();
         client.write(Bytes::from_static(b"half")).await.unwrap();
         // Another sender is refused only once the receiver has read the header.
-        let has_begun = async || to.with_added_extension("part").exists();
+        let has_begun = async || directory.path().read_dir().unwrap().count() > 0;
         testkit::clock::eventually(testkit::DEADLINE, "the partial file", has_begun).await;
         let other = connect(&receiver).await;
         other.write(Bytes::from_static(b"x")).await.unwrap();
