@@ -1,6 +1,6 @@
 //! Issuing certificates.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -46,6 +46,7 @@ impl Authority {
     /// Creates a CA in a directory that has none.
     pub(crate) fn make(dir: &Path, days: u32) -> Result<Self> {
         let (path, key_path) = (dir.join(AUTHORITY_FILE), dir.join(AUTHORITY_KEY_FILE));
+        let _locked = lock_dir(dir)?;
         ensure!(
             !path.exists() && !key_path.exists(),
             Hint::new(
@@ -60,9 +61,12 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&key)?.pem();
-        make_dir(dir)?;
         write_secret(&key_path, &key.serialize_pem())?;
-        write(&path, &certificate)?;
+        if let Err(error) = write(&path, &certificate) {
+            // The key alone would prevent another attempt.
+            let _left = fs::remove_file(&key_path);
+            return Err(error);
+        }
         let issuer = Issuer::new(params, key);
         Ok(Self {
             issuer,
@@ -160,7 +164,7 @@ impl Authority {
                 )
             })?;
         }
-        make_dir(dir)?;
+        let _locked = lock_dir(dir)?;
         write(&dir.join(AUTHORITY_FILE), &self.certificate)?;
         write_secret(&dir.join(KEY_FILE), &key.serialize_pem())?;
         write(&dir.join(CERTIFICATE_FILE), &certificate)
@@ -210,13 +214,21 @@ fn params(name: &str, days: u32) -> Result<CertificateParams> {
     Ok(params)
 }
 
-fn make_dir(dir: &Path) -> Result<()> {
-    files::make_dir(dir).with_context(|| {
+/// Creates a directory if it is missing, and locks it, so that the keys and certificates of
+/// concurrent commands are not mixed.
+fn lock_dir(dir: &Path) -> Result<File> {
+    let opened = files::make_dir(dir).and_then(|()| File::open(Path::new(".").join(dir)));
+    let opened = opened.with_context(|| {
         Hint::new(
             format!("cannot make {}", dir.display()),
             "choose a directory that you may write to",
         )
-    })
+    })?;
+    // NFS cannot lock a directory.
+    if let Err(error) = opened.lock() {
+        tracing::debug!(%error, "cannot lock {}", dir.display());
+    }
+    Ok(opened)
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
