@@ -121,6 +121,8 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<ExitCode> {
     let checked = spawn_blocking(move || check(&checked)).await??;
     let count = checked.count;
     let mut signals = Signals::new()?;
+    let unwritable = || format!("cannot write to {}", dir.display());
+    files::restoring::begin(dir).with_context(unwritable)?;
     let store = Store::open(&Location::Directory(dir.clone())).await?;
     let filled = tokio::select! {
         filled = fill(&store, place, checked) => filled,
@@ -131,6 +133,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<ExitCode> {
         let message = format!("no market was restored into {}", dir.display());
         Hint::new(message, "remove that directory before you try again")
     })?;
+    files::restoring::end(dir).with_context(unwritable)?;
     note!(
         "restored {} into {}",
         counted(count, "record"),

@@ -258,6 +258,9 @@ async fn serve(
     integrations: integrations::IntegrationArgs,
 ) -> Result<ExitCode> {
     cli_base::process::allow_many_files();
+    if let Location::Directory(dir) = &store {
+        files::restoring::check(dir).with_context(|| format!("cannot open {}", dir.display()))?;
+    }
     let integrations = integrations.load().await?;
     let mut signals = Signals::new()?;
     let (reach, tls) = listeners.security()?;

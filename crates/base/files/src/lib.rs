@@ -5,6 +5,7 @@
 
 mod paced;
 mod private;
+pub mod restoring;
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
@@ -65,8 +66,11 @@ pub fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Fills the staging file `out`, syncs it and renames it to `file`.
 fn publish(mut out: File, staged: &Path, file: &Path, content: &[u8]) -> io::Result<()> {
-    out.write_all(content)?;
-    out.sync_all()?;
+    if let Err(error) = out.write_all(content).and_then(|()| out.sync_all()) {
+        // The first error is the more useful one.
+        let _left = fs::remove_file(staged);
+        return Err(error);
+    }
     fs::rename(staged, file)?;
     sync_names_around(file)
 }

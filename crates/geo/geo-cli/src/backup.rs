@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use cli_base::process::Signals;
 use cli_base::say;
 use geo::proto as pb;
 
@@ -21,7 +22,11 @@ pub(crate) struct BackupArgs {
 pub(super) async fn backup(args: BackupArgs) -> Result<ExitCode> {
     let response = args.at.stub()?.backup(pb::BackupRequest {}).await;
     let (stream, file) = (args.at.answer(response)?.into_inner(), args.file.display());
-    let saved = geo::backup::save(stream, &args.file).await;
+    let mut signals = Signals::new()?;
+    let saved = tokio::select! {
+        saved = geo::backup::save(stream, &args.file) => saved,
+        () = signals.asked() => bail!("interrupted: no backup was written"),
+    };
     let saved = saved.with_context(|| format!("cannot write {file}"))?;
     say!(
         "saved region {} to {file}: {} bytes",

@@ -151,17 +151,14 @@ pub async fn save(
     let mut staged = path.as_os_str().to_owned();
     staged.push(format!(".{}.partial", std::process::id()));
     let mut file = files::open_private(staged.as_ref())?;
-    let saved = async {
-        file.set_len(0)?;
-        while let Some(piece) = stream.message().await? {
-            file.write_all(&piece.data)?;
-        }
-        file.sync_all()?;
-        let summary = verify(File::open(&staged)?, &mut io::sink())?;
-        fs::rename(&staged, path)?;
-        Ok::<_, BackupError>(summary)
-    };
-    let summary = saved.await.inspect_err(|_| discard(staged.as_ref()))?;
+    let _staged = Staged(staged.as_ref());
+    file.set_len(0)?;
+    while let Some(piece) = stream.message().await? {
+        file.write_all(&piece.data)?;
+    }
+    file.sync_all()?;
+    let summary = verify(File::open(&staged)?, &mut io::sink())?;
+    fs::rename(&staged, path)?;
     files::sync_names_around(path)?;
     Ok(summary)
 }
@@ -180,20 +177,24 @@ pub fn restore(path: &Path, dir: &Path) -> Result<Summary, BackupError> {
     if fs::read_dir(dir).is_ok_and(|mut entries| entries.any(is_content)) {
         return Err(BackupError::NotEmpty(dir.to_owned()));
     }
-    files::make_private_dir(dir)?;
+    files::restoring::begin(dir)?;
     let (staged, checkpoint) = (dir.join(CHECKPOINT_STAGED_NAME), dir.join(CHECKPOINT_NAME));
-    let mut out = BufWriter::new(files::open_private(&staged)?);
-    let mut write = || {
+    let write = || {
+        let _staged = Staged(&staged);
+        let mut out = BufWriter::new(files::open_private(&staged)?);
         out.write_all(CHECKPOINT_MAGIC)?;
         let summary = verify(&source, &mut out)?;
         out.flush()?;
         out.get_ref().sync_all()?;
         DataDir::open(dir, &summary.region, 0)??;
         fs::rename(&staged, &checkpoint)?;
+        files::sync_names_around(&checkpoint)?;
         Ok::<_, BackupError>(summary)
     };
-    let summary = write().inspect_err(|_| discard(&staged))?;
-    files::sync_names_around(&checkpoint)?;
+    let written = write();
+    let ended = files::restoring::end(dir);
+    let summary = written?;
+    ended?;
     Ok(summary)
 }
 
@@ -255,9 +256,16 @@ fn frame(record: &Record) -> Vec<u8> {
     [&length.to_le_bytes()[..], &bytes].concat()
 }
 
-fn discard(path: &Path) {
-    if let Err(error) = fs::remove_file(path) {
-        tracing::warn!("cannot remove {}: {error}", path.display());
+/// A temporary file. Dropping it removes the file, unless that has been renamed.
+struct Staged<'a>(&'a Path);
+
+impl Drop for Staged<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_file(self.0)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!("cannot remove {}: {error}", self.0.display());
+        }
     }
 }
 

@@ -459,6 +459,7 @@ async fn load(
     };
     let has_joins = !options.joins.is_empty();
     let opened = tokio::task::spawn_blocking(move || {
+        files::restoring::check(&dir).map_err(JournalError::io("open", &dir))?;
         let mut data_dir = DataDir::open(&dir, &region, writer)??;
         let (disk, state) = journal::open(&dir, seed)?;
         if data_dir.is_proven && disk.position() == 0 {

@@ -415,8 +415,8 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "market-cli",
-        uses: "anyhow backup clap cli-base indicatif io-formats kv kv-cli kv-core listen market \
-            market-core market-proto serde serde_json stdx tokio toml tonic",
+        uses: "anyhow backup clap cli-base files indicatif io-formats kv kv-cli kv-core listen \
+            market market-core market-proto serde serde_json stdx tokio toml tonic",
         tests_use: "",
     },
     Layer {
