@@ -538,7 +538,7 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
         text.push_str(&format!("{}\n", center.cast_signed()));
     }
     match &args.output {
-        Some(path) => std::fs::write(path, text).with_context(|| path.display().to_string())?,
+        Some(path) => kmeans::output::write_text(path, &text)?,
         None => io::stdout().write_all(text.as_bytes())?,
     }
     let skipped = found

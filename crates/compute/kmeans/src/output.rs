@@ -29,6 +29,7 @@ pub use destination::Destination;
 pub use ids::write_by_id;
 pub use overlap::{check_prediction_output, check_run_output};
 use staging::Staging;
+pub use staging::write_text;
 pub use sweep::{Score, write_sweep};
 
 /// Numpy's header for one column of `<i4`, padded to a fixed size so that it can be written

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use mapreduce_data::storage;
 use tempfile::TempDir;
 
-use super::names::stale;
+use super::names::{Step, stale, steps};
 use crate::job::JobError;
 
 /// The place for one set of result files. For a store, they are first written to a temporary
@@ -75,13 +75,21 @@ impl Destination {
         let is_new = |name: &str| names.iter().any(|new| new == name);
         let exists = |name: &str| store.open(name).map(|file| file.is_some());
         let stale = stale(is_new, exists).map_err(io::Error::other)?;
-        for (path, name) in files.iter().zip(&names) {
+        let new: Vec<&str> = names.iter().map(String::as_str).collect();
+        for step in steps(&new, &stale) {
+            let (path, name) = match step {
+                Step::Put(at) => (&files[at], new[at]),
+                Step::Remove(name) => {
+                    store.remove(&[name]).map_err(io::Error::other)?;
+                    continue;
+                }
+            };
             let mut file = File::open(path)?;
             let upload = storage::upload(&self.location, name, file.metadata()?.len());
             let mut upload = upload.map_err(io::Error::other)?;
             io::copy(&mut file, &mut upload)?;
             upload.finish().map_err(io::Error::other)?;
         }
-        store.remove(&stale).map_err(io::Error::other)
+        Ok(())
     }
 }

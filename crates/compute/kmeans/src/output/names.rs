@@ -52,3 +52,39 @@ pub(super) fn stale<E>(
     stale.retain(|name| !is_new(name));
     Ok(stale)
 }
+
+/// A step in replacing an earlier result.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Step<'a> {
+    /// Puts the new file with this index in place.
+    Put(usize),
+    Remove(&'a str),
+}
+
+/// The order in which new files replace an earlier result. Wherever it is interrupted, the centroids
+/// are absent or have their own model: `predict` would accept another run's.
+pub(super) fn steps<'a>(new: &[&str], stale: &[&'a str]) -> Vec<Step<'a>> {
+    let position = |name| new.iter().position(|it| *it == name).map(Step::Put);
+    let others = (0..new.len()).filter(|at| ![CENTROIDS, MODEL].contains(&new[*at]));
+    let mut steps: Vec<_> = others.map(Step::Put).collect();
+    if new.contains(&MODEL) || stale.contains(&MODEL) {
+        steps.push(Step::Remove(CENTROIDS));
+    }
+    steps.extend(stale.iter().copied().map(Step::Remove));
+    steps.extend([MODEL, CENTROIDS].into_iter().filter_map(position));
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Step::{Put, Remove};
+    use super::*;
+
+    #[test]
+    fn centroids_are_never_beside_the_model_of_another_run() {
+        let scaled = steps(&[CENTROIDS, MODEL, SUMMARY], &[]);
+        assert_eq!(scaled, [Put(2), Remove(CENTROIDS), Put(1), Put(0)]);
+        let plain = steps(&[CENTROIDS], &[MODEL]);
+        assert_eq!(plain, [Remove(CENTROIDS), Remove(MODEL), Put(0)]);
+    }
+}

@@ -2,19 +2,50 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use super::{names, write_error};
+use super::names::{self, Step};
+use super::write_error;
 use crate::job::JobError;
+
+/// Writes a text file. A regular file in a writable directory is replaced only by a complete one.
+///
+/// # Errors
+///
+/// If it cannot be written.
+pub fn write_text(path: &Path, text: &str) -> Result<(), JobError> {
+    let in_place = || fs::write(path, text).map_err(write_error(path));
+    let old = fs::symlink_metadata(path).ok();
+    // A link, a pipe or a device must stay what it is.
+    if old
+        .as_ref()
+        .is_some_and(|it| !it.is_file() || it.nlink() > 1)
+    {
+        return in_place();
+    }
+    let mut staging = match Staging::new(path.parent().unwrap_or(path)) {
+        Err(JobError::Write { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
+            return in_place();
+        }
+        staging => staging?,
+    };
+    staging.add(path, |file| {
+        let kept = old.map_or(Ok(()), |old| file.set_permissions(old.permissions()));
+        (kept.and_then(|()| file.write_all(text.as_bytes()))).map_err(write_error(path))
+    })?;
+    staging.commit().map(drop)
+}
 
 /// New files in a hidden directory beside their targets. Dropping it discards them.
 #[derive(Debug)]
 pub(super) struct Staging {
     directory: TempDir,
     targets: Vec<PathBuf>,
-    stale: Vec<PathBuf>,
+    /// The directory of an earlier run, and its files that are not replaced.
+    stale: (PathBuf, Vec<&'static str>),
 }
 
 impl Staging {
@@ -25,7 +56,7 @@ impl Staging {
         Ok(Self {
             directory: directory.map_err(write_error(parent))?,
             targets: Vec::new(),
-            stale: Vec::new(),
+            stale: Default::default(),
         })
     }
 
@@ -58,19 +89,31 @@ impl Staging {
         let is_new = |name: &str| self.targets.contains(&directory.join(name));
         let stale = names::stale(is_new, |name| directory.join(name).try_exists());
         let stale = stale.map_err(write_error(directory))?;
-        self.stale = stale.iter().map(|name| directory.join(name)).collect();
+        self.stale = (directory.to_path_buf(), stale);
         Ok(())
     }
 
     /// Renames the files into place and returns their paths.
     pub(super) fn commit(self) -> Result<Vec<PathBuf>, JobError> {
-        for (at, target) in self.targets.iter().enumerate() {
-            fs::rename(self.staged(at), target).map_err(write_error(target))?;
-        }
-        for path in &self.stale {
-            match fs::remove_file(path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                removed => removed.map_err(write_error(path))?,
+        let (directory, stale) = &self.stale;
+        // A file that the user has named is none of a run's.
+        let new = self.targets.iter().map(|target| {
+            let name = target
+                .strip_prefix(directory)
+                .ok()
+                .filter(|_| self.targets.len() > 1);
+            name.and_then(Path::to_str).unwrap_or_default()
+        });
+        for step in names::steps(&new.collect::<Vec<_>>(), stale) {
+            match step {
+                Step::Put(at) => {
+                    let target = &self.targets[at];
+                    fs::rename(self.staged(at), target).map_err(write_error(target))?;
+                }
+                Step::Remove(name) => match fs::remove_file(directory.join(name)) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    removed => removed.map_err(write_error(&directory.join(name)))?,
+                },
             }
         }
         Ok(self.targets)
