@@ -61,6 +61,7 @@ mod services;
 mod shards;
 mod shop;
 mod stratum;
+mod surroundings;
 mod three_machines;
 mod tls;
 mod tls_services;
