@@ -7,8 +7,11 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
 
 use futures_core::Stream;
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, SockRef, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, Sleep, sleep};
@@ -20,6 +23,10 @@ const BACKLOG: i32 = 1_024;
 
 /// A pause after a failure to accept: usually the process has no file descriptor left.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// An eighth of a process's file descriptors, up to this many, are kept free of accepted connections.
+/// Otherwise idle clients could leave none for the next file of its log.
+const RESERVED_MAX: u64 = 512;
 
 /// The idle time after which the kernel sends TCP keepalive probes.
 pub const KEEPALIVE: Duration = Duration::from_secs(300);
@@ -141,6 +148,7 @@ impl Listener {
                 ready!(trouble.pause.as_mut().poll(context));
             }
             match ready!(self.inner.poll_accept(context)) {
+                Ok((stream, _)) if is_reserved(&stream) => self.hold_on(&Errno::MFILE.into()),
                 Ok((stream, peer)) => {
                     if let Some(Trouble { since, .. }) = self.trouble.take() {
                         let lasted = since.elapsed();
@@ -185,6 +193,14 @@ impl Stream for Listener {
         let connection = ready!(self.get_mut().poll_accept(context));
         Poll::Ready(Some(Ok(connection.stream)))
     }
+}
+
+/// Whether a socket has one of the reserved descriptors. The kernel assigns the lowest free one
+/// (see open(2)), so all others are then in use.
+fn is_reserved(stream: &TcpStream) -> bool {
+    let number = u64::from(stream.as_raw_fd().unsigned_abs());
+    let limit = getrlimit(Resource::Nofile).current;
+    limit.is_some_and(|limit| number >= limit - RESERVED_MAX.min(limit / 8))
 }
 
 /// Enables `TCP_NODELAY`, and keepalive to detect dead peers.

@@ -155,9 +155,9 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "listen",
         // `rustls-webpki` reads a certificate's identity, which rustls does not expose.
-        uses: "futures-core hyper-util parking_lot rustls rustls-webpki socket2 stdx thiserror \
-            tokio tokio-rustls tonic tracing",
-        tests_use: "rcgen rustix tempfile",
+        uses: "futures-core hyper-util parking_lot rustix rustls rustls-webpki socket2 stdx \
+            thiserror tokio tokio-rustls tonic tracing",
+        tests_use: "rcgen tempfile",
     },
     Layer {
         name: "exposition",

@@ -1,11 +1,12 @@
 //! Commands whose surroundings fail: closed or full output streams, `nohup`, and leftover files.
 
 use std::fs::File;
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cluster::{free_ports, wait_until};
+use crate::cluster::{Process, free_ports, wait_until};
 use crate::workdir::{Workdir, expect_code};
 
 /// A pipe whose reader has gone.
@@ -54,5 +55,32 @@ fn the_directory_of_an_unfinished_restore_is_not_served() {
         format!("market serve --listen 127.0.0.1:{port}"),
     ] {
         work.fails(&format!("{serve} --data-dir data"), "has not finished");
+    }
+}
+
+#[test]
+fn idle_connections_leave_a_node_the_descriptors_for_its_log() {
+    let (work, port) = (Workdir::new(), free_ports(9));
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -n 256; exec \"$@\"", "sh"]);
+    limited.arg(env!("CARGO_BIN_EXE_kontiki"));
+    let args = crate::up::command(&work.path(""), port, &["--nodes", "1"]);
+    let mut up = Process::spawn(limited, &args, &work.path("log"));
+    up.wait_for_line("ready").unwrap();
+    let client = redis::Client::open(format!("redis://127.0.0.1:{port}")).unwrap();
+    let mut writer = client.get_connection().unwrap();
+    let connect = |_| TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let _idle: Vec<_> = (0..256).map(connect).collect();
+    wait_until("a refusal", || {
+        work.read("log").contains("Too many open files")
+    });
+    // More than a segment of the log.
+    let value = vec![b'x'; 500_000];
+    for _ in 0..50 {
+        redis::cmd("SET")
+            .arg("k")
+            .arg(&value)
+            .exec(&mut writer)
+            .unwrap();
     }
 }
