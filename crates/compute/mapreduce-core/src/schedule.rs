@@ -5,6 +5,7 @@ use crate::failure::Failure;
 use crate::id::{AttemptId, Stage, TaskId, WorkerId};
 use crate::job::Job;
 use crate::message::{Assignment, Source, ToWorker};
+use crate::worker::Worker;
 
 impl Job {
     pub(crate) fn schedule(&mut self) {
@@ -71,13 +72,21 @@ impl Job {
         true
     }
 
-    /// Picks a worker for a task, preferring one that is not benched, has not failed the task, and
-    /// has the most free slots.
+    /// Picks a worker for a task, preferring one that has not failed the task, and has the most free
+    /// slots.
+    ///
+    /// A suspect worker is used only if all are. It fails quickly and so is always free: it would use
+    /// up the task's attempts while the others are merely busy.
     fn room(&self, task: TaskId, extra: u32, not: &[WorkerId]) -> Option<WorkerId> {
         let failed_on = &self.task(task).failed_on;
-        self.workers
-            .iter()
-            .filter(|(id, w)| w.is_connected() && !w.draining && !not.contains(id))
+        let usable = (self.workers.iter())
+            .filter(|(id, w)| w.is_connected() && !w.draining && !not.contains(id));
+        let is_suspect = |(id, w): &(&WorkerId, &Worker)| {
+            w.is_benched(self.now) || w.benched_until.is_some() && failed_on.contains(id)
+        };
+        let are_all_suspect = usable.clone().all(|it| is_suspect(&it));
+        usable
+            .filter(|it| are_all_suspect || !is_suspect(it))
             .filter_map(|(id, w)| {
                 let running = u32::try_from(w.running.len()).unwrap_or(u32::MAX);
                 let free = w.slots.saturating_add(extra).saturating_sub(running);

@@ -31,6 +31,7 @@ pub(crate) struct Worker {
     pub(crate) released: bool,
     pub(crate) running: BTreeSet<AttemptId>,
     pub(crate) failures_in_row: u32,
+    /// Stays set after that time, until the worker succeeds.
     pub(crate) benched_until: Option<Instant>,
     /// Finished attempts and how long they took, over the stage's typical time.
     pub(crate) slowness: (u32, f64),

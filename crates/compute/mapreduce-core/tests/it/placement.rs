@@ -1,5 +1,7 @@
 //! The assignment of tasks to workers.
 
+use core::time::Duration;
+
 use mapreduce_core::{Config, Failure, FromWorker};
 
 use crate::bench::Bench;
@@ -52,4 +54,27 @@ fn a_worker_that_fails_too_often_comes_after_all_others() {
     fail(&mut bench, 2, maps[1].1.attempt);
     let other = bench.assigned().remove(0);
     assert_eq!((other.0, other.1.task), (1, maps[1].1.task));
+}
+
+#[test]
+fn a_task_that_a_broken_worker_fails_waits_for_a_busy_one() {
+    let mut bench = Bench::new(Config {
+        lease: Duration::from_secs(600),
+        ..quiet()
+    });
+    bench.register(1, 1);
+    let (_, slow) = bench.assigned().remove(0);
+    bench.register(2, 1);
+    let mut failed = Vec::new();
+    for _ in 0..quiet().bench_after {
+        let (worker, order) = bench.assigned().remove(0);
+        fail(&mut bench, worker, order.attempt);
+        failed.push(order.task);
+    }
+    bench.wait(quiet().bench_for * 2);
+    assert!(bench.assigned().iter().all(|(worker, _)| *worker == 1));
+    bench.finish(1, &slow);
+    let (worker, order) = bench.assigned().remove(0);
+    assert_eq!(worker, 1);
+    assert!(failed.contains(&order.task), "{failed:?}");
 }
