@@ -345,7 +345,7 @@ impl Writer {
                 self.last = self.last.plus(entries.len() as u64);
                 Ok(())
             }
-            Err(error) => Err(Arc::<str>::from(error.to_string())),
+            Err(error) => Err(Arc::<str>::from(stdx::error::describe(&error))),
         };
         self.failures.note(&outcome);
         self.may_release = outcome.is_ok();

@@ -224,19 +224,19 @@ impl Hub {
     }
 
     /// Applies a durable record. After a failure, that record and all later ones are written again,
-    /// in order.
-    fn on_written(&mut self, ticket: u64, outcome: Result<(), Arc<str>>) -> Result<(), Failure> {
+    /// in order. The journal logs the failure.
+    fn on_written(&mut self, ticket: u64, is_durable: bool) {
         let record = self.writing.pop_front();
-        match outcome {
-            Ok(()) if self.refused.is_empty() => self.region.on_durable(ticket),
-            _ => self.refused.extend(record),
+        if is_durable && self.refused.is_empty() {
+            self.region.on_durable(ticket);
+        } else {
+            self.refused.extend(record);
         }
         if self.writing.is_empty() && !self.refused.is_empty() {
             self.refused.append(&mut self.unwritten);
             self.unwritten = core::mem::take(&mut self.refused);
             self.pauses = true;
         }
-        outcome.map_err(|error| format!("cannot log changes from other regions: {error}").into())
     }
 
     /// Writes the next chunk of a checkpoint, if one is due. Concurrent changes stay in the log.
@@ -341,7 +341,7 @@ impl Actor for Hub {
                     return Err(format!("quarantined a malformed packet: {error}").into());
                 }
             }
-            HubMessage::Written(ticket, outcome) => return self.on_written(ticket, outcome),
+            HubMessage::Written(ticket, outcome) => self.on_written(ticket, outcome.is_ok()),
             HubMessage::Tick => {
                 self.pauses = false;
                 self.region.on_tick(moment);
