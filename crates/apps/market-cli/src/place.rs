@@ -9,7 +9,7 @@ use cli_base::error::Hint;
 use listen::{Demand, Tls};
 use market::client::{MarketClient, OfficeClient, channel};
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 /// Where a market is.
 #[derive(Args, Clone, Debug)]
@@ -60,8 +60,7 @@ impl PlaceArgs {
     /// Adds a hint to the error if the market is unreachable.
     pub(super) fn explained(&self, error: anyhow::Error) -> anyhow::Error {
         // A status from the market has no source error; a transport failure has one.
-        let is_gone =
-            |status: &Status| status.code() == Code::Unavailable || status.source().is_some();
+        let is_gone = |status: &Status| status.source().is_some();
         if !error.downcast_ref().is_some_and(is_gone) {
             return error;
         }

@@ -124,7 +124,10 @@ impl Pictures {
             .map(Some)
             .map_err(|error| {
                 // The error can name buckets and hosts, which visitors are not told.
-                warn!(%error, "the picture store failed");
+                warn!(
+                    error = stdx::error::describe(&error),
+                    "the picture store failed"
+                );
                 Refusal::Unavailable("the picture store failed".into())
             })
     }
