@@ -2,6 +2,9 @@
 
 mod payload;
 
+use core::cmp::Reverse;
+use std::collections::BTreeSet;
+
 use kv_commands::Command;
 use kv_commands::arguments::{from, is, text};
 use kv_core::{SystemChange, glob_match};
@@ -38,13 +41,16 @@ pub(super) struct Libraries {
 }
 
 impl Libraries {
-    /// Catches up with the stored libraries.
+    /// Catches up with the stored libraries. A restore can add one that has a function of an older
+    /// library, which is then hidden.
     pub(super) fn refresh(&mut self, node: &Node, lua: &mut Interpreter) -> Done {
         let system = node.system();
         if version(&system, LIBRARIES) == self.version {
             return Ok(());
         }
-        let all = system.list(LIBRARY).map(|(_, record)| {
+        let mut records: Vec<_> = system.list(LIBRARY).map(|(_, record)| record).collect();
+        records.sort_by_key(|record| Reverse(record.version));
+        let all = records.into_iter().map(|record| {
             if let Some(known) = self.all.iter().find(|it| it.0.source() == record.value) {
                 return Ok(known.clone());
             }
@@ -53,6 +59,17 @@ impl Libraries {
             Ok((script, library))
         });
         self.all = all.collect::<Result<_, CommandError>>()?;
+        let mut taken = BTreeSet::new();
+        self.all.retain(|(_, library)| {
+            let names = library
+                .functions
+                .iter()
+                .map(|it| it.name.to_ascii_lowercase());
+            let is_hidden = names.clone().any(|name| taken.contains(&name));
+            taken.extend(names.filter(|_| !is_hidden));
+            !is_hidden
+        });
+        self.all.sort_by(|a, b| a.1.name.cmp(&b.1.name));
         self.version = version(&system, LIBRARIES);
         Ok(())
     }

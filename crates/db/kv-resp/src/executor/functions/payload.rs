@@ -59,18 +59,25 @@ impl Libraries {
             return Err(CommandError::fixed("ERR the library's name is too long"));
         }
         for _ in 0..ATTEMPTS_MAX {
-            let (mut result, mut flushed) = (Self::default(), Vec::new());
+            let mut result = Self::default();
             for old in &self.all {
                 match (policy, new.has(&old.1.name)) {
                     (Policy::Append, _) | (Policy::Replace, false) => result.all.push(old.clone()),
-                    (Policy::Flush, false) => flushed.push(record(old)),
-                    (Policy::Replace | Policy::Flush, true) => {}
+                    (Policy::Replace, true) | (Policy::Flush, _) => {}
                 }
             }
             for (script, library) in &new.all {
                 result.add(script.clone(), library.clone())?;
             }
-            let mut writes: Vec<_> = flushed.iter().map(|it| (&it[..], None)).collect();
+            // The records include hidden libraries.
+            let system = node.system();
+            let flushed = system
+                .list(LIBRARY)
+                .map(|(name, _)| &name[..])
+                .filter(|name| {
+                    matches!(policy, Policy::Flush) && !records.iter().any(|it| it == name)
+                });
+            let mut writes: Vec<_> = flushed.map(|name| (name, None)).collect();
             let stored = records.iter().zip(&new.all);
             writes.extend(stored.map(|(name, it)| (&name[..], Some(it.0.source()))));
             writes.push((LIBRARIES, Some(&[])));

@@ -24,12 +24,16 @@ async fn a_restore_adds_the_backups_code_to_the_clusters() {
     let mut source = Client::connect(servers[0].local_addr()).await;
     let mut target = Client::connect(servers[1].local_addr()).await;
     load(&mut source, "both", "backup").await;
+    load(&mut source, "moved", "backup").await;
     let script = ["SCRIPT", "LOAD", "return server.call('get', 'k')"];
     source.send_words(&script).await;
     let sha = source.next().await;
     source.write("SET k v").await;
     load(&mut target, "both", "cluster").await;
     load(&mut target, "own", "cluster").await;
+    let clash = "#!lua name=first\nredis.register_function('moved', function() return 1 end)";
+    target.send_words(&["FUNCTION", "LOAD", clash]).await;
+    target.expect(&["first"]).await;
     assert_eq!(target.retry("FCALL both 0").await, "cluster");
 
     let backup = back_up(&old.client).await;
@@ -37,6 +41,8 @@ async fn a_restore_adds_the_backups_code_to_the_clusters() {
     let end = RestoreStep::End(backup.count);
     assert_eq!(step(&new.client, 1, end).await.0, RestoreOutcome::Done);
     assert_eq!(target.retry("FCALL both 0").await, "backup");
+    assert_eq!(target.retry("FCALL moved 0").await, "backup");
+    assert_eq!(target.retry("FUNCTION LIST LIBRARYNAME first").await, "[]");
     assert_eq!(target.retry("FCALL own 0").await, "cluster");
     assert_eq!(target.retry(&format!("EVALSHA {sha} 0")).await, "v");
 }
