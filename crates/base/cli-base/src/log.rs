@@ -1,8 +1,11 @@
 //! Logging to stderr, one line per event, as text or JSON. Stdout is reserved for results.
 
+mod lossy;
+
 use std::fmt::{Debug, Display};
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::OnceLock;
+use std::os::fd::AsFd as _;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use anyhow::{Result, anyhow};
 use clap::Args;
@@ -18,9 +21,13 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::error::Hint;
+use lossy::Lossy;
 
 /// The fields that every JSON line has. Set only if the log is JSON.
 static JSON_FIELDS: OnceLock<Map<String, Value>> = OnceLock::new();
+
+/// Stderr, in a process that must not wait for its log reader.
+static LOSSY: OnceLock<Mutex<Lossy>> = OnceLock::new();
 
 /// The flags of the log.
 #[derive(Args, Clone, Debug)]
@@ -92,13 +99,22 @@ pub fn start(args: &LogArgs, node: Option<NodeId>) -> Result<()> {
         .map_err(|error| anyhow!("cannot start logging: {error}"))
 }
 
+/// From now on, drops log lines while their reader is stalled, so that a server keeps serving.
+pub(crate) fn drop_when_stalled() {
+    // Without a stderr there is no reader to wait for.
+    if let Ok(stream) = io::stderr().as_fd().try_clone_to_owned() {
+        LOSSY.get_or_init(|| Mutex::new(Lossy::new(stream.into())));
+    }
+}
+
 /// Writes a message to stderr regardless of the filter: verbatim, or as an event of a JSON log.
 pub fn announce(level: Level, message: impl Display) {
-    let fields = Map::from_iter([("message".to_owned(), json!(message.to_string()))]);
-    match json_line(level, "kontiki", fields) {
-        Some(line) => write_line(line),
-        None => write_line(message),
-    }
+    write_line(announcement(level, message.to_string()));
+}
+
+fn announcement(level: Level, message: String) -> String {
+    let fields = Map::from_iter([("message".to_owned(), json!(message))]);
+    json_line(level, "kontiki", fields).map_or(message, |line| line.to_string())
 }
 
 /// Writes JSON lines, and passes warnings and errors to the console.
@@ -140,9 +156,22 @@ fn json_line(level: Level, target: &str, mut fields: Map<String, Value>) -> Opti
     Some(line.into())
 }
 
-/// Writes a line in one call, so that the lines of several processes do not mix.
 fn write_line(line: impl Display) {
-    crate::note!("{line}");
+    write_bytes(format!("{line}\n").as_bytes());
+}
+
+/// Writes a line in one call, so that the lines of several processes do not mix.
+fn write_bytes(line: &[u8]) {
+    let Some(lossy) = LOSSY.get() else {
+        // There is nowhere to report that stderr is closed.
+        let _closed = io::stderr().write_all(line);
+        return;
+    };
+    let mut lossy = lossy.lock().unwrap_or_else(PoisonError::into_inner);
+    lossy.write(line, |count| {
+        let message = format!("log lines dropped while stderr accepted no output: {count}");
+        announcement(Level::WARN, message)
+    });
 }
 
 /// The fields of an event, including its `message`.
@@ -198,11 +227,11 @@ impl Write for Prefixed {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut text = self.prefix.clone().into_bytes();
         text.extend_from_slice(line);
-        io::stderr().write_all(&text)?;
+        write_bytes(&text);
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }

@@ -76,7 +76,7 @@ pub fn extend(root: Command) -> Command {
 }
 
 /// Parses this process's arguments and its configuration file. Prints the help or a usage error,
-/// and exits, as clap does.
+/// and exits, as clap does. A service's log stops waiting for a stalled reader.
 ///
 /// # Errors
 ///
@@ -84,7 +84,11 @@ pub fn extend(root: Command) -> Command {
 pub fn parse(command: MakeCommand) -> Result<ArgMatches> {
     let expanded = expand(command, env::args_os().collect())?;
     let words = WORDS.get_or_init(|| expanded.words);
-    Ok(endpoint::for_words(command(), words).get_matches_from(words))
+    let matches = endpoint::for_words(command(), words).get_matches_from(words);
+    if SERVICES.iter().any(|it| it.matches(&matches).is_some()) {
+        crate::log::drop_when_stalled();
+    }
+    Ok(matches)
 }
 
 /// This process's command line, with the settings that [`parse`] read from its file.
