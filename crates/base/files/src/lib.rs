@@ -10,7 +10,7 @@ pub mod restoring;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub use paced::{PIECE_BYTES, let_go, rest};
 pub use private::{make_private_dir, open_private, replace_private};
@@ -60,19 +60,60 @@ fn make_dir_with_mode(dir: &Path, mode: u32) -> io::Result<()> {
 ///
 /// The operating system's error. The old content is then intact, unless the last step failed.
 pub fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
-    let staged = file.with_extension("new");
-    publish(File::create(&staged)?, &staged, file, content)
+    publish([Staged::new(file, content)?])
 }
 
-/// Fills the staging file `out`, syncs it and renames it to `file`.
-fn publish(mut out: File, staged: &Path, file: &Path, content: &[u8]) -> io::Result<()> {
-    if let Err(error) = out.write_all(content).and_then(|()| out.sync_all()) {
-        // The first error is the more useful one.
-        let _left = fs::remove_file(staged);
-        return Err(error);
+/// A file's next content, durable under a temporary name. Dropping it removes that.
+#[derive(Debug)]
+pub struct Staged {
+    /// `None` once it is renamed.
+    temporary: Option<PathBuf>,
+    file: PathBuf,
+}
+
+impl Staged {
+    /// Writes the content beside `file`.
+    ///
+    /// # Errors
+    ///
+    /// The operating system's error.
+    pub fn new(file: &Path, content: &[u8]) -> io::Result<Self> {
+        let temporary = file.with_extension("new");
+        Self::fill(File::create(&temporary)?, temporary, file, content)
     }
-    fs::rename(staged, file)?;
-    sync_names_around(file)
+
+    fn fill(mut out: File, temporary: PathBuf, file: &Path, content: &[u8]) -> io::Result<Self> {
+        let staged = Self {
+            temporary: Some(temporary),
+            file: file.to_owned(),
+        };
+        out.write_all(content)?;
+        out.sync_all()?;
+        Ok(staged)
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        // The error that led here is the more useful one.
+        let _left = self.temporary.as_ref().map(fs::remove_file);
+    }
+}
+
+/// Replaces files that belong together. No data is written or synced between their renames, so
+/// only a crash at that moment leaves old and new ones.
+///
+/// # Errors
+///
+/// The operating system's error.
+pub fn publish<const N: usize>(mut files: [Staged; N]) -> io::Result<()> {
+    for staged in &mut files {
+        if let Some(temporary) = &staged.temporary {
+            fs::rename(temporary, &staged.file)?;
+        }
+        staged.temporary = None;
+    }
+    files.iter().try_for_each(|it| sync_names_around(&it.file))
 }
 
 /// Syncs the parent directory of a path, which makes its entries durable.

@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use crate::Staged;
+
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
@@ -36,15 +38,26 @@ pub fn make_private_dir(dir: &Path) -> io::Result<()> {
 ///
 /// As [`replace`](crate::replace).
 pub fn replace_private(file: &Path, content: &[u8]) -> io::Result<()> {
-    let staged = file.with_extension("secret");
-    // A file left by a crash may have another mode, or be open in another process.
-    match fs::remove_file(&staged) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        removed => removed?,
+    crate::publish([Staged::private(file, content)?])
+}
+
+impl Staged {
+    /// Like [`Self::new`], with mode 0600.
+    ///
+    /// # Errors
+    ///
+    /// The operating system's error.
+    pub fn private(file: &Path, content: &[u8]) -> io::Result<Self> {
+        let temporary = file.with_extension("secret");
+        // A file left by a crash may have another mode, or be open in another process.
+        match fs::remove_file(&temporary) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+        let mut options = File::options();
+        options.write(true).create_new(true).mode(FILE_MODE);
+        Self::fill(options.open(&temporary)?, temporary, file, content)
     }
-    let mut options = File::options();
-    options.write(true).create_new(true).mode(FILE_MODE);
-    crate::publish(options.open(&staged)?, &staged, file, content)
 }
 
 /// Opens a file for writing without truncating it, and restricts it to its owner (mode 0600).

@@ -1,10 +1,12 @@
 //! Issuing certificates.
 
 use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
+use files::Staged;
 use listen::{
     AUTHORITY_FILE, CERTIFICATE_FILE, IssuerFields, KEY_FILE, LOOPBACK_NAMES, NameAttribute,
     OWN_AUTHORITY_PREFIX,
@@ -61,12 +63,14 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&key)?.pem();
-        write_secret(&key_path, &key.serialize_pem())?;
-        if let Err(error) = write(&path, &certificate) {
-            // The key alone would prevent another attempt.
-            let _left = fs::remove_file(&key_path);
-            return Err(error);
-        }
+        let key_pem = key.serialize_pem();
+        publish(
+            dir,
+            [
+                stage(Staged::private, &key_path, &key_pem)?,
+                stage(Staged::new, &path, &certificate)?,
+            ],
+        )?;
         let issuer = Issuer::new(params, key);
         Ok(Self {
             issuer,
@@ -165,9 +169,14 @@ impl Authority {
             })?;
         }
         let _locked = lock_dir(dir)?;
-        write(&dir.join(AUTHORITY_FILE), &self.certificate)?;
-        write_secret(&dir.join(KEY_FILE), &key.serialize_pem())?;
-        write(&dir.join(CERTIFICATE_FILE), &certificate)
+        publish(
+            dir,
+            [
+                stage(Staged::new, &dir.join(AUTHORITY_FILE), &self.certificate)?,
+                stage(Staged::private, &dir.join(KEY_FILE), &key.serialize_pem())?,
+                stage(Staged::new, &dir.join(CERTIFICATE_FILE), &certificate)?,
+            ],
+        )
     }
 }
 
@@ -231,15 +240,14 @@ fn lock_dir(dir: &Path) -> Result<File> {
     Ok(opened)
 }
 
-fn write(path: &Path, text: &str) -> Result<()> {
-    files::replace(path, text.as_bytes())
-        .with_context(|| format!("cannot write {}", path.display()))
+fn stage(write: fn(&Path, &[u8]) -> io::Result<Staged>, path: &Path, text: &str) -> Result<Staged> {
+    write(path, text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Writes a file that only its owner can read.
-fn write_secret(path: &Path, text: &str) -> Result<()> {
-    files::replace_private(path, text.as_bytes())
-        .with_context(|| format!("cannot write {}", path.display()))
+/// Replaces the old files only once all new ones are written: a key is useless without its
+/// certificate.
+fn publish<const N: usize>(dir: &Path, staged: [Staged; N]) -> Result<()> {
+    files::publish(staged).with_context(|| format!("cannot replace the files in {}", dir.display()))
 }
 
 /// A varying number; it need not be unpredictable.
@@ -247,4 +255,39 @@ fn rand() -> u32 {
     use std::hash::{BuildHasher as _, Hasher as _};
     let number = std::hash::RandomState::new().build_hasher().finish();
     u32::try_from(number >> 32).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_renewal_keeps_the_old_key_and_certificate() {
+        let root = tempfile::tempdir().unwrap();
+        let authority = Authority::make(&root.path().join("ca"), 1).unwrap();
+        let (dir, holder) = (root.path().join("ann"), Holder::Client("ann"));
+        let read = || [KEY_FILE, CERTIFICATE_FILE].map(|name| fs::read(dir.join(name)).unwrap());
+        authority.issue(&dir, &holder, 1).unwrap();
+        let old = read();
+        // The last file cannot be staged.
+        fs::create_dir(dir.join("tls.new")).unwrap();
+        authority.issue(&dir, &holder, 1).unwrap_err();
+        assert_eq!(read(), old);
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 4);
+    }
+
+    #[test]
+    fn one_of_several_concurrent_commands_creates_the_authority() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("ca");
+        let made = std::thread::scope(|scope| {
+            let threads = [(); 4].map(|()| scope.spawn(|| Authority::make(&dir, 1).is_ok()));
+            threads.map(|thread| thread.join().unwrap())
+        });
+        assert_eq!(made.iter().filter(|is_made| **is_made).count(), 1);
+        let authority = Authority::open(&dir).unwrap();
+        authority
+            .issue(&root.path().join("ann"), &Holder::Client("ann"), 1)
+            .unwrap();
+    }
 }
