@@ -3,6 +3,7 @@
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use geo::actors::Refusal;
 use listen::{Boxed, Reach};
 use mud_core::Game;
 
@@ -55,7 +56,7 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         let is_open = options.reach == Reach::Anybody;
         geo_options.reach = Reach::of_flags(is_open, options.geo_tls.is_some());
         geo_options.tls = options.geo_tls;
-        let geo = geo::Server::start(geo_options).await?;
+        let mut geo = geo::Server::start(geo_options).await?;
 
         let store = WorldStore::new(geo.local());
         outbox.put(&News::Ready(geo.address().to_string()));
@@ -63,7 +64,10 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
             EventLoop::new(game, store, Arc::clone(&accounts), (inbox, outbox)).await?;
         let migrated = accounts.migrate(&dir, event_loop.game()).await;
         let played = match migrated {
-            Ok(()) => event_loop.run().await.map_err(StartError::from),
+            Ok(()) => tokio::select! {
+                played = event_loop.run() => played.map_err(StartError::from),
+                () = geo.failed() => Err(Refusal::Gone.into()),
+            },
             Err(error) => Err(error),
         };
         geo.stop().await;

@@ -17,7 +17,8 @@ use geo_core::{Record, State};
 use parking_lot::Mutex;
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use thiserror::Error;
-use wal::{Append, Base, Identity, Log, LogEntry, Options, Spares};
+use tokio::sync::watch;
+use wal::{Append, Base, Identity, Log, LogEntry, Options, Spares, WalError};
 
 use crate::actors::{Journal, Receipt};
 
@@ -114,9 +115,27 @@ pub(crate) struct Failures {
     count: AtomicU64,
     /// When the last write failed, if it did.
     last: Mutex<Option<Instant>>,
+    /// The log accepts no more writes until it is reopened.
+    is_fatal: watch::Sender<bool>,
 }
 
 impl Failures {
+    /// Waits for a failure that only a restart can repair.
+    pub(crate) async fn fatal(&self) {
+        // The channel is never closed, since `self` holds its sender.
+        let _open = self.is_fatal.subscribe().wait_for(|it| *it).await.is_ok();
+    }
+
+    /// Describes an error of the log, and reports it if it is fatal.
+    fn describe(&self, error: &WalError) -> Arc<str> {
+        let text = stdx::error::describe(error);
+        if matches!(error, WalError::Poisoned(_)) && !*self.is_fatal.borrow() {
+            tracing::error!("the region cannot continue: {text}");
+            self.is_fatal.send_replace(true);
+        }
+        text.into()
+    }
+
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
@@ -320,9 +339,8 @@ impl Writer {
     /// Releases one obsolete log file, if there is any.
     fn release_file(&mut self) {
         self.may_release = self.log.give_back(Spares::Keep).unwrap_or_else(|error| {
-            tracing::error!(
-                "cannot release old log files, so the log accepts no more writes: {error}"
-            );
+            let error = self.failures.describe(&error);
+            tracing::warn!("cannot release old log files: {error}");
             false
         });
     }
@@ -345,7 +363,7 @@ impl Writer {
                 self.last = self.last.plus(entries.len() as u64);
                 Ok(())
             }
-            Err(error) => Err(Arc::<str>::from(stdx::error::describe(&error))),
+            Err(error) => Err(self.failures.describe(&error)),
         };
         self.failures.note(&outcome);
         self.may_release = outcome.is_ok();
@@ -370,6 +388,7 @@ impl Writer {
         let cut = cut.and_then(|()| self.log.sync_data());
         self.may_release = cut.is_ok();
         if let Err(error) = &cut {
+            let error = self.failures.describe(error);
             tracing::warn!("cannot compact the log, so it keeps growing: {error}");
         }
         if let Some(shared) = self.shared.upgrade() {

@@ -160,6 +160,7 @@ pub struct Server {
     hub: ActorRef<HubMessage>,
     hub_thread: HubThread,
     failed: oneshot::Receiver<()>,
+    disk: Arc<journal::Failures>,
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
     node: Node,
@@ -216,12 +217,13 @@ impl Server {
                 hub: hub.clone(),
                 hub_thread,
                 failed,
+                disk: failures.unwrap_or_default(),
                 stop: watch::Sender::new(false),
                 tasks: JoinSet::new(),
                 node,
                 started: tokio::time::Instant::now(),
             };
-            let monitor = server.monitor(&options, failures.unwrap_or_default());
+            let monitor = server.monitor(&options);
             server.open(sockets, &monitor, options.services.as_ref())?;
             for actor in &actors {
                 let ready = actor.ask(QueryMessage::IsReady).await;
@@ -242,7 +244,7 @@ impl Server {
     }
 
     /// The state that the listeners share with the monitoring port.
-    fn monitor(&self, options: &Options, disk: Arc<journal::Failures>) -> Monitor {
+    fn monitor(&self, options: &Options) -> Monitor {
         let security = Security {
             reach: options.reach,
             tls: options.tls.clone(),
@@ -250,7 +252,7 @@ impl Server {
         };
         Monitor {
             hub: self.hub.clone(),
-            disk,
+            disk: Arc::clone(&self.disk),
             authenticator: Authenticator::new(self.local(), security.clone()),
             security,
             redis: Arc::default(),
@@ -421,10 +423,13 @@ impl Server {
         Box::pin(memory::manage(allocator, Arc::clone(changes), hub.clone()))
     }
 
-    /// Returns when the region has failed.
+    /// Returns when the region has failed, or its log is unusable until a restart.
     pub async fn failed(&mut self) {
-        // No message is ever sent: the sender is dropped when the hub ends.
-        let _ended = (&mut self.failed).await.is_err();
+        tokio::select! {
+            // No message is ever sent: the sender is dropped when the hub ends.
+            _ended = &mut self.failed => {}
+            () = self.disk.fatal() => {}
+        }
     }
 
     /// Waits up to a second for calls in flight, and stops.
