@@ -9,20 +9,27 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use geo::actors::{Event, Refusal};
-use mud_core::{Game, NotSigned, Output, Refused, SessionId, Shown, Ticket};
+use mud_core::{Game, NotSigned, Output, Refused, SessionId, Shown, Ticket, Write};
 use stdx::Instant;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout_at};
 
 use crate::accounts::Accounts;
-use crate::link::{Arrival, Call, Inbox, News, Outbox};
+use crate::link::{Arrival, Call, Inbox, News, Outbox, PAUSE_NOTICE};
 use crate::store::WorldStore;
 
 /// Capacity of the input queue. A full queue applies backpressure to the listeners.
 const INPUTS_MAX: usize = 1 << 14;
 /// The limit on inputs per batch.
 const BATCH: usize = 1 << 10;
+
+/// The delay before a refused write is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Players are told of a pause after this many refusals.
+const REFUSALS_BEFORE_NOTICE: u32 = 5;
+const PAUSED: &str = "The game is paused, because the server cannot save it. Stay connected: \
+                      nothing is lost.";
 
 /// Time to wait for requests in flight at shutdown.
 const LAST_ANSWERS: Duration = Duration::from_secs(5);
@@ -208,10 +215,34 @@ impl EventLoop {
         }
     }
 
+    /// Retries until the writes are durable: no output that depends on them may be sent before.
+    async fn keep(&mut self, writes: &[Write]) -> Result<(), Refusal> {
+        let mut refusals = 0_u32;
+        while let Err(refusal) = self.store.keep(writes).await {
+            if matches!(refusal, Refusal::Gone) {
+                return Err(refusal);
+            }
+            refusals = refusals.saturating_add(1);
+            if refusals == REFUSALS_BEFORE_NOTICE {
+                tracing::error!(
+                    "cannot write to the world store; the game is paused, retrying: {refusal}"
+                );
+                let notice = vec![Shown::Text(PAUSED.to_owned())];
+                self.outbox.put(&News::Show(PAUSE_NOTICE, notice));
+                self.flush().await;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+        if refusals >= REFUSALS_BEFORE_NOTICE {
+            self.outbox.put(&News::Show(PAUSE_NOTICE, Vec::new()));
+        }
+        Ok(())
+    }
+
     /// Stores the writes, starts the requests, then sends the output.
     async fn carry_out(&mut self, output: Output) -> Result<(), Refusal> {
         if !output.keep.is_empty() {
-            self.store.keep(&output.keep).await?;
+            self.keep(&output.keep).await?;
         }
         for (ticket, deal, writes) in output.bank {
             let (store, answers) = (self.store.clone(), self.answers.clone());

@@ -59,6 +59,10 @@ pub(crate) enum News {
     Restart(SessionId),
 }
 
+/// The recipient of a pause notice: [`News::Show`] with text begins a pause, and without text ends
+/// it. Older listeners ignore an unknown connection, but would reject a new kind of message.
+pub(crate) const PAUSE_NOTICE: SessionId = SessionId(u64::MAX);
+
 /// The read half of the link.
 #[derive(Debug)]
 pub(crate) struct Inbox {

@@ -25,6 +25,9 @@ impl Service for Pages {
     fn check_ready(&self) -> Reply<'_, ()> {
         let is_serving = self.instances.borrow().is_serving;
         reply(match is_serving {
+            true if self.relay.is_paused() => Err(Refusal::unavailable(
+                "the game is paused, because it cannot write to its data directory",
+            )),
             true => Ok(()),
             false => Err(Refusal::unavailable("the game is restarting or stopping")),
         })

@@ -6,7 +6,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use mud_core::{SessionId, Shown};
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::link::{Arrival, Call, Inbox, News, Outbox, ends};
+use crate::link::{Arrival, Call, Inbox, News, Outbox, PAUSE_NOTICE, ends};
 
 /// Capacity of the input queue. When it is full, the listeners stop reading.
 const INPUTS_MAX: usize = 1 << 14;
@@ -53,6 +53,7 @@ pub(crate) struct RelayHandle {
     /// The number of connections so far, which is also their id, and the number now playing.
     connections: Arc<AtomicU64>,
     playing: Arc<AtomicUsize>,
+    is_paused: Arc<AtomicBool>,
 }
 
 impl RelayHandle {
@@ -93,6 +94,11 @@ impl RelayHandle {
 
     pub(crate) fn playing(&self) -> usize {
         self.playing.load(Ordering::Relaxed)
+    }
+
+    /// Whether the game waits for its store to accept a write.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
     }
 }
 
@@ -152,6 +158,9 @@ impl RelayControl {
 struct Connections {
     by_id: BTreeMap<SessionId, Connection>,
     playing: Arc<AtomicUsize>,
+    /// What new connections are told while the game is paused; otherwise empty.
+    pause_notice: Vec<Shown>,
+    is_paused: Arc<AtomicBool>,
 }
 
 /// A connection.
@@ -224,11 +233,25 @@ impl Connections {
 
     fn say_to_all(&self, text: &str) {
         for connection in self.by_id.values() {
+            connection.notify(vec![Shown::Text(text.to_owned())]);
+        }
+    }
+
+    /// Begins a pause, or ends it if the notice is empty.
+    fn set_pause(&mut self, notice: Vec<Shown>) {
+        self.is_paused.store(!notice.is_empty(), Ordering::Relaxed);
+        for connection in self.by_id.values() {
+            connection.notify(notice.clone());
+        }
+        self.pause_notice = notice;
+    }
+}
+
+impl Connection {
+    fn notify(&self, notice: Vec<Shown>) {
+        if !notice.is_empty() {
             // A slow reader misses this notice.
-            let _full = connection
-                .to
-                .try_send(vec![Shown::Text(text.to_owned())])
-                .is_err();
+            let _full = self.to.try_send(notice).is_err();
         }
     }
 }
@@ -255,6 +278,7 @@ impl Relay {
             inputs: sender,
             connections: Arc::default(),
             playing: Arc::clone(&table.playing),
+            is_paused: Arc::clone(&table.is_paused),
         };
         let relay = Self {
             inputs,
@@ -281,6 +305,7 @@ impl Relay {
                 // elsewhere.
                 let _said = hearing.await.is_err();
             }
+            self.table.lock().set_pause(Vec::new());
             if !rested {
                 self.table.lock().forget_questions();
             }
@@ -394,6 +419,7 @@ impl Relay {
                     who: None,
                     is_unheard: false,
                 };
+                connection.notify(table.pause_notice.clone());
                 table.by_id.insert(id, connection);
                 Some(Call::Connect {
                     id,
@@ -434,6 +460,13 @@ async fn hear(
     let mut ready = Some(ready);
     loop {
         match inbox.next::<News>().await {
+            Ok(Some(News::Show(PAUSE_NOTICE, notice))) => {
+                let mut table = table.lock();
+                if notice.is_empty() {
+                    table.say_to_all("The game continues.");
+                }
+                table.set_pause(notice);
+            }
             Ok(Some(News::Show(id, turn))) => table.lock().show(id, turn),
             Ok(Some(News::Ready(address))) => {
                 if let Some(ready) = ready.take() {

@@ -1,16 +1,10 @@
 //! The game's records, accounts and counters in the embedded geo store.
 
-use core::time::Duration;
-
 use bytes::Bytes;
 use geo::Local;
 use geo::actors::{Answer, Event, Operation, Refusal};
 use mud_core::{Deal, PREFIX, Refused, Write};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
-
-/// The delay before a refused write is retried.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// Capacity of the change feed. On overflow, all records are read again.
 const EVENTS_MAX: usize = 1 << 18;
@@ -45,24 +39,9 @@ impl WorldStore {
         }
     }
 
-    /// Retries until the writes are durable: no output that depends on them may be sent before.
+    /// Stores writes atomically and durably.
     pub(crate) async fn keep(&self, writes: &[Write]) -> Result<(), Refusal> {
-        let mut complained = false;
-        loop {
-            match self.local.run(puts(writes)).await {
-                Ok(_) => return Ok(()),
-                Err(refusal @ Refusal::Gone) => return Err(refusal),
-                Err(refusal) => {
-                    if !complained {
-                        tracing::error!(
-                            "cannot write to the world store; the game is paused, retrying: {refusal}"
-                        );
-                        complained = true;
-                    }
-                    sleep(PAUSE).await;
-                }
-            }
-        }
+        self.local.run(puts(writes)).await.map(drop)
     }
 
     /// Executes a deal atomically with its writes.
