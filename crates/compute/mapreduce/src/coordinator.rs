@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kv::service::ServiceListener;
-use kv::store::{Location, Store};
+use kv::store::{Location, Store, StoreError};
 use launch::RequireCertificate;
 use mapreduce_data::Registry;
 use monitor::Port;
@@ -50,6 +50,15 @@ pub struct CoordinatorConfig {
     pub registry: Registry,
 }
 
+/// What a coordinator does when its own directory refuses writes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum OnFullDisk {
+    /// Returns the error: a command that runs one job is waiting.
+    Fail,
+    /// Stands by until there is space, and then resumes its jobs from their journals.
+    Wait,
+}
+
 /// Runs a coordinator until `stop` is done. `ready` is called with its address as soon as it
 /// listens; it accepts work when the store is open.
 ///
@@ -61,13 +70,14 @@ pub async fn run(
     ready: impl FnOnce(SocketAddr),
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
-    run_with_http(config, None, ready, stop).await
+    run_with_http(config, None, OnFullDisk::Fail, ready, stop).await
 }
 
 /// As [`run`], with metrics, health checks and the console on a port.
 pub(crate) async fn run_with_http(
     config: CoordinatorConfig,
     port: Option<Port>,
+    on_full_disk: OnFullDisk,
     ready: impl FnOnce(SocketAddr),
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
@@ -99,7 +109,7 @@ pub(crate) async fn run_with_http(
             .serve_with_incoming(arrivals),
     );
     let result = tokio::select! {
-        result = serve(config, local, &scratch, &leading) => result,
+        result = serve(config, on_full_disk, local, &scratch, &leading) => result,
         () = stop => Ok(()),
     };
     server.abort();
@@ -123,6 +133,7 @@ type Leading = watch::Sender<Option<mpsc::Sender<Input>>>;
 /// Opens the store, and runs the event loop whenever this coordinator is the leader.
 async fn serve(
     config: CoordinatorConfig,
+    on_full_disk: OnFullDisk,
     local: SocketAddr,
     scratch: &Path,
     leading: &Leading,
@@ -133,11 +144,7 @@ async fn serve(
     let result = match config.store {
         // A directory is exclusive to one process, so no leader election is needed.
         Location::Directory(_) => {
-            match lead(&store, &config.registry, scratch, random(), leading).await {
-                End::Failed(error) => Err(error),
-                End::Replaced => Err(Error::new("another coordinator took over its job")
-                    .hint("is this directory a copy of one that is in use? stop one of the two")),
-            }
+            lead_alone(&store, &config.registry, on_full_disk, scratch, leading).await
         }
         Location::Cluster(_) => share(&store, &config.registry, local, scratch, leading).await,
     };
@@ -145,6 +152,36 @@ async fn serve(
         tracing::warn!(%error, "the store did not shut down cleanly");
     }
     result
+}
+
+/// Leads on an embedded store, until it fails.
+async fn lead_alone(
+    store: &Store,
+    registry: &Registry,
+    on_full_disk: OnFullDisk,
+    scratch: &Path,
+    leading: &Leading,
+) -> Result<(), Error> {
+    loop {
+        let End::Failed(error) = lead(store, registry, scratch, random(), leading).await else {
+            return Err(Error::new("another coordinator took over its job")
+                .hint("is this directory a copy of one that is in use? stop one of the two"));
+        };
+        let is_temporary = stdx::error::chain(&error)
+            .any(|cause| matches!(cause.downcast_ref(), Some(StoreError::Unavailable { .. })));
+        if !is_temporary || on_full_disk == OnFullDisk::Fail {
+            return Err(error);
+        }
+        leading.send_replace(None);
+        tracing::error!(
+            "jobs are paused until the store accepts writes: {}",
+            error.line()
+        );
+        state::State::new(store.clone())
+            .wait_until_writable()
+            .await?;
+        tracing::info!("the store accepts writes again");
+    }
 }
 
 /// Takes part in the leader election of a cluster's coordinators, until the store fails.

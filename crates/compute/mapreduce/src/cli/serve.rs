@@ -140,7 +140,11 @@ pub(crate) async fn coordinator(
             say!("The console is at {url}");
         }
     };
-    coordinator::run_with_http(config, port, ready, stop).await?;
+    let on_full_disk = match args.as_child {
+        true => coordinator::OnFullDisk::Fail,
+        false => coordinator::OnFullDisk::Wait,
+    };
+    coordinator::run_with_http(config, port, on_full_disk, ready, stop).await?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -26,7 +26,8 @@ const CONSOLE: Console = Console::new(
 const JOBS_SHOWN_MAX: usize = 100;
 
 const STATES: [&str; 4] = ["queued", "running", "succeeded", "failed"];
-const NOT_LEADING: &str = "this coordinator is not the leader: it is starting or on standby";
+const NOT_LEADING: &str =
+    "this coordinator is not the leader: it is starting, on standby, or out of disk space";
 
 /// The sources of the coordinator's pages.
 #[derive(Debug)]
@@ -186,7 +187,7 @@ fn problems(overview: Option<&Overview>) -> Vec<Problem> {
         command: command.to_owned(),
     };
     let Some(Overview { jobs, workers }) = overview else {
-        let text = "This coordinator is starting or on standby. The leader shows the jobs.";
+        let text = "This coordinator is starting, on standby, or out of disk space. The leader shows the jobs.";
         return vec![problem(false, text, "kontiki mr list")];
     };
     let mut problems = Vec::new();

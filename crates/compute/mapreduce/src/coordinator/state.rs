@@ -4,6 +4,7 @@
 //! mr/job/ID            a summary: the list of jobs is the list of these keys
 //! mr/spec/ID           the job's specification
 //! mr/log/ID/SEQ        its journal, one batch per key
+//! mr/probe             empty: written to find out whether the store accepts writes
 //! ```
 
 use kv::store::{Expected, Store, StoreError};
@@ -73,6 +74,17 @@ impl State {
             Some(last) => error.because(last),
             None => error,
         })
+    }
+
+    /// Returns once the store has accepted a write.
+    pub(crate) async fn wait_until_writable(&self) -> Result<(), Error> {
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            match self.store.put(b"mr/probe", b"").await {
+                Err(StoreError::Unavailable { .. }) => {}
+                written => return written.map(drop).context("cannot write to the store"),
+            }
+        }
     }
 
     pub(crate) async fn summaries(&self) -> Result<Vec<Summary>, Error> {
