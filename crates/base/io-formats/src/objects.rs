@@ -320,6 +320,11 @@ mod tests {
         assert_eq!(translated(&[connection]), all);
         assert_eq!(translated(&[("ACCOUNT", "a"), ("KEY", "k==")]), all[..2]);
         assert!(translated(&[connection, ("KEY", "k"), ("ACCOUNT_NAME", "b")]).is_empty());
+        for url in ["https://a.blob.example.org", "http://127.0.0.1:1/a"] {
+            let text = format!("BlobEndpoint={url}/;SharedAccessSignature=sv=1&sig=x%3D");
+            let expected = [all[0], "SAS_KEY sv=1&sig=x%3D", &format!("ENDPOINT {url}")];
+            assert_eq!(translated(&[("CONNECTION_STRING", &text)]), expected);
+        }
         let other_cloud = (
             "CONNECTION_STRING",
             "AccountName=a;EndpointSuffix=example.org",

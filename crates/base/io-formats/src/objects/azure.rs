@@ -56,8 +56,17 @@ pub(super) fn aliases(environment: &[(String, String)]) -> Vec<(String, String)>
         let mut fields = connection?.split(';').filter_map(|it| it.split_once('='));
         Some(fields.find(|it| it.0.trim().eq_ignore_ascii_case(name))?.1)
     };
+    // With a shared access signature, only the endpoint names the account: in its host name, or
+    // at an emulator in its path.
+    let in_endpoint = field("BlobEndpoint").and_then(|url| {
+        let place = url.split_once("://")?.1.trim_end_matches('/');
+        Some(match place.split_once('/') {
+            Some((_, path)) => path,
+            None => place.split('.').next()?,
+        })
+    });
     let (account, key) = match connection {
-        Some(_) => (field("AccountName"), field("AccountKey")),
+        Some(_) => (field("AccountName").or(in_endpoint), field("AccountKey")),
         None => (get("AZURE_STORAGE_ACCOUNT"), get("AZURE_STORAGE_KEY")),
     };
     let in_cloud = account.zip(field("EndpointSuffix"));
