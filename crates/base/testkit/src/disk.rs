@@ -1,5 +1,7 @@
 //! A file system that is small enough to fill.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::process::Command;
 
@@ -32,6 +34,18 @@ impl SmallDisk {
     #[must_use]
     pub fn path(&self) -> &Path {
         self.0.path()
+    }
+
+    /// Takes all free space, until [`Self::free`].
+    pub fn fill(&self) {
+        let mut ballast = File::create(self.path().join("ballast")).expect("room for a name");
+        let error = io::copy(&mut io::repeat(1), &mut ballast).expect_err("the input is endless");
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    }
+
+    /// Undoes [`Self::fill`].
+    pub fn free(&self) {
+        fs::remove_file(self.path().join("ballast")).expect("the disk was filled");
     }
 }
 

@@ -436,8 +436,8 @@ pub(super) const LAYERS: &[Layer] = &[
             mapreduce mapreduce-data market-cli miner-cli mud-cli stdx",
         // `sim`: fault plans and the linearizability checker. `tar` and `zstd`: directories of
         // released versions are kept as archives. `backup` and `engine`: backups that no current
-        // node would write.
-        tests_use: "backup bytes engine kv kv-core kv-proto lsp-core market market-proto miner \
+        // node would write. `geo`: fills the log of a game's store.
+        tests_use: "backup bytes engine geo kv kv-core kv-proto lsp-core market market-proto miner \
             miner-kernels redis rustix serde serde_json sim tar tempfile tokio tonic zstd",
     },
     Layer {

@@ -87,7 +87,7 @@ impl Process {
             .find(|line| line.starts_with(word))
     }
 
-    fn pid(&self) -> Pid {
+    pub(crate) fn pid(&self) -> Pid {
         Pid::from_raw(i32::try_from(self.child.0.id()).expect("a pid")).expect("not zero")
     }
 

@@ -1,7 +1,7 @@
 //! A geo store in production: TLS and users on every port, backups, and a full disk.
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -151,9 +151,9 @@ fn a_full_disk_is_reported_and_writes_resume_when_there_is_room() {
         return;
     };
     let (root, port) = (tempfile::tempdir().unwrap(), free_ports(4));
-    let (log, ballast) = (root.path().join("log"), disk.path().join("ballast"));
+    let log = root.path().join("log");
     let _region = serve(&disk.path().join("eu"), &log, port, "");
-    io::copy(&mut io::repeat(1), &mut fs::File::create(&ballast).unwrap()).unwrap_err();
+    disk.fill();
     let value = "v".repeat(1 << 20);
     let write = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n{value}\r\nINCR n\r\nQUIT\r\n");
     let mut acknowledged = 0;
@@ -177,7 +177,34 @@ fn a_full_disk_is_reported_and_writes_resume_when_there_is_room() {
                 .1
                 .contains("writes to the disk fail")
     });
-    fs::remove_file(&ballast).unwrap();
+    disk.free();
     let replies = exchange(port + 3, &write);
     assert_eq!(replies, format!("+OK\r\n:{}\r\n+OK\r\n", acknowledged + 1));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_region_whose_log_has_failed_exits_and_restarts_with_what_it_acknowledged() {
+    use rustix::process::{Resource, Rlimit, prlimit};
+
+    let (root, port) = (tempfile::tempdir().unwrap(), free_ports(4));
+    let (dir, log) = (root.path().join("eu"), root.path().join("log"));
+    let mut region = serve(&dir, &log, port, "");
+    let client = redis::Client::open(("127.0.0.1", port + 3)).unwrap();
+    let mut connection = client.get_connection().unwrap();
+    // The next segment cannot be opened.
+    let few = Rlimit {
+        current: Some(3),
+        maximum: Some(3),
+    };
+    prlimit(Some(region.pid()), Resource::Nofile, few).unwrap();
+    let value = vec![b'v'; 1 << 20];
+    let mut set = |at: &u32| redis::cmd("SET").arg(at).arg(&value).exec(&mut connection);
+    let refused = (0..300).find(|at| set(at).is_err()).unwrap();
+    assert_eq!(region.wait(), Some(2));
+    let said = fs::read_to_string(&log).unwrap();
+    assert!(said.contains("the region cannot continue"), "{said}");
+    let _region = serve(&dir, &log, port, "");
+    let request = format!("STRLEN {}\r\nQUIT\r\n", refused - 1);
+    assert_eq!(exchange(port + 3, &request), ":1048576\r\n+OK\r\n");
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use rustix::process::Signal;
+use testkit::SmallDisk;
 
 use crate::cluster::{Cluster, Process, free_ports, run, wait_until};
 
@@ -116,4 +117,35 @@ fn a_job_outlives_two_coordinators_and_the_one_that_was_replaced_leads_again() {
     assert!(run(&["mr", "verify", &output]).status.success());
     let runs = fs::read_to_string(&runs).unwrap();
     assert_eq!(runs.lines().count(), 2, "nothing was done twice: {runs}");
+}
+
+#[test]
+fn a_coordinator_waits_for_disk_space_and_finishes_its_job() {
+    let Some(disk) = SmallDisk::mount("size=400m") else {
+        return;
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let lab = Lab {
+        dir: directory.path(),
+        store: disk.path().display().to_string(),
+        addresses: [address.clone(), address],
+    };
+    let [input, output, started, go] = ["in", "out", "started", "go"].map(|it| lab.path(it));
+    fs::write(&input, "bird\n").unwrap();
+    let _services = [lab.coordinator(0), lab.worker("worker")];
+    let map = format!("sh -c 'touch {started}; until [ -e {go} ]; do sleep 0.02; done; cat'");
+    let words = ["submit", "--detach", "--map", &map, "--reduce", "cat"];
+    let places = ["--input", &input, "--output", &output, "--reduces", "1"];
+    let job = lab.ask(&[&words[..], &places].concat());
+    wait_until("the map runs", || Path::new(&started).exists());
+    disk.fill();
+    lab.hear(0, "is full", 1);
+    fs::write(&go, "").unwrap();
+    lab.hear(0, "jobs are paused", 1);
+    disk.free();
+    wait_until("the job succeeds", || {
+        lab.ask(&["status", job.trim()]).contains(" succeeded")
+    });
+    assert!(run(&["mr", "verify", &output]).status.success());
 }

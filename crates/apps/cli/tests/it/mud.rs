@@ -7,9 +7,11 @@ use std::path::Path;
 use std::process::{ChildStdin, ChildStdout, Stdio};
 
 use rustix::process::{Signal, kill_process};
+use testkit::SmallDisk;
 
-use crate::cluster::{Process, kontiki, run};
+use crate::cluster::{Process, free_ports, kontiki, run, wait_until};
 use crate::market;
+use crate::services::fetch;
 
 /// The game, and the addresses of its frontends.
 struct Game {
@@ -118,6 +120,34 @@ fn people_stay_while_the_game_is_replaced_and_killed() {
     ann.say("look", "The Bridge");
     ann.say("quit", "Goodbye");
     assert!(ann.child.0.wait().unwrap().success());
+}
+
+#[test]
+fn a_full_disk_pauses_the_game_and_players_and_probes_are_told() {
+    let Some(disk) = SmallDisk::mount("size=400m") else {
+        return;
+    };
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    std::os::unix::fs::symlink(disk.path(), dir.path().join("data")).unwrap();
+    let http = format!("--http-listen=127.0.0.1:{}", port + 2);
+    let game = Game::start(dir.path(), &[&format!("--geo-port={port}"), &http]);
+    let mut ann = Player::start(&[&game.web]);
+    ann.sign_up("ann");
+    disk.fill();
+    // Use up the space that the log has preallocated.
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let store = geo::Client::new(geo::Always::new(&format!("127.0.0.1:{}", port + 1)));
+        for bytes in [1 << 20, 1 << 16, 1 << 12, 1 << 8, 1] {
+            while store.put("k", vec![0; bytes]).await.is_ok() {}
+        }
+    });
+    ann.say("west", "The game is paused");
+    assert_eq!(fetch(port + 2, "/readyz").0, 503);
+    Player::start(&[&game.web]).hear("The game is paused");
+    disk.free();
+    ann.hear("The game continues");
+    ann.hear("The Bridge");
+    wait_until("it is ready", || fetch(port + 2, "/readyz").0 == 200);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Every long-running command has the same operational surface.
 
 use std::fs::{self, File};
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -128,7 +129,7 @@ impl Service {
 }
 
 /// The status and the body; status 0 if the port does not answer.
-fn fetch(port: u16, path: &str) -> (u16, String) {
+pub(crate) fn fetch(port: u16, path: &str) -> (u16, String) {
     let response = get(port, path, "Host: localhost");
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     let status = head.split(' ').nth(1).map_or(0, |it| it.parse().unwrap());
@@ -244,4 +245,23 @@ fn a_fatal_error_is_an_event_of_the_json_log() {
     let event = check_event(&String::from_utf8(output.stderr).unwrap());
     assert_eq!(event["level"], "ERROR");
     assert!(event["message"].as_str().unwrap().contains("1 to 256"));
+}
+
+#[test]
+fn a_node_serves_and_stops_while_its_log_is_not_read() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let (_unread, mut log) = io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&log, true).unwrap();
+    while log.write(&[b'x'; 512]).is_ok() {}
+    rustix::io::ioctl_fionbio(&log, false).unwrap();
+    let mut command = kontiki();
+    command.args(["serve", "--log-level=debug", "--data-dir=node"]);
+    for (name, port) in ["http", "resp", "grpc"].into_iter().zip(port..) {
+        command.arg(format!("--{name}-listen=127.0.0.1:{port}"));
+    }
+    command.current_dir(directory.path()).stderr(log);
+    let mut node = testkit::Process(command.spawn().unwrap());
+    wait_until("it is ready", || fetch(port, "/readyz").0 == 200);
+    node.signal("-TERM");
+    assert_eq!(node.wait(), Some(0));
 }
