@@ -106,6 +106,12 @@ pub trait Coordinator: Sync {
     /// A globally unique id.
     fn unique(&self) -> [u8; 16];
 
+    /// The cluster's wall-clock time, in milliseconds since 1970. A group's own time is that of its
+    /// last entry, and stands still while it is idle.
+    fn date_ms(&self) -> u64 {
+        0
+    }
+
     /// The latest configuration that this node has seen. Keyspace-wide commands need it.
     fn known(&self) -> Option<Arc<Known>> {
         None

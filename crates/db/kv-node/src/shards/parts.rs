@@ -66,6 +66,10 @@ impl Coordinator for Across<'_> {
         (u128::from(random()) << 64 | u128::from(random())).to_le_bytes()
     }
 
+    fn date_ms(&self) -> u64 {
+        self.0.date_ms()
+    }
+
     fn known(&self) -> Option<Arc<Known>> {
         self.0.node().shards.known()
     }

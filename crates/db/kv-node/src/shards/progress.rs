@@ -63,7 +63,7 @@ impl ReplicaHandle {
     }
 
     /// The cluster's wall-clock time, in milliseconds since 1970.
-    fn date_ms(&self) -> u64 {
+    pub(super) fn date_ms(&self) -> u64 {
         // Not the time of the last entry, which may be old.
         let now_ms = self.now_ms();
         self.view().time().date_of(now_ms)

@@ -102,7 +102,7 @@ impl<'a> Rewrite<'a> {
                 matches!(command, Command::Database(DatabaseCommand::Swap(..)))
                     || matches!(command, Command::Call(call) if !command.is_read() && call.keys().iter().any(is_seen))
             });
-        let mut model = Model::of(&seen)?;
+        let mut model = Model::of(&seen, coordinator.date_ms())?;
         let commands = transaction.branch(succeeded).iter();
         let steps = commands.map(|command| model.step(command, &seen)).collect();
         Some(Self {
@@ -158,14 +158,20 @@ impl Step<'_> {
 }
 
 /// A state machine that holds the keys that were read. Its time is 0, so deadlines are durations.
-/// The map has the deadlines that were read, by those durations.
-struct Model(StateMachine, MapTable, BTreeMap<u64, Expiry>);
+struct Model {
+    machine: StateMachine,
+    table: MapTable,
+    /// The date at time 0.
+    date_ms: u64,
+    /// The deadlines that are dates, by their durations.
+    dates: BTreeMap<u64, Expiry>,
+}
 
 impl Model {
-    fn of(seen: &BTreeMap<&[u8], Seen>) -> Option<Self> {
+    fn of(seen: &BTreeMap<&[u8], Seen>, date_ms: u64) -> Option<Self> {
         let (mut table, mut deadlines) = (MapTable::default(), BTreeMap::new());
         let dates = seen.values().map(|it| it.time.date_of(it.time.now_ms()));
-        let date_ms = dates.max().unwrap_or(0);
+        let date_ms = dates.fold(date_ms, u64::max);
         for (key, found) in seen {
             if let Some((meta, value)) = &found.record {
                 let expires_ms = date_of(found).map_or(0, |it| it.saturating_sub(date_ms).max(1));
@@ -183,16 +189,36 @@ impl Model {
         let (mut machine, mut header) = (StateMachine::default(), BytesMut::new());
         begin_payload_with_calendar(&mut header, 0, i64::try_from(date_ms).ok()?);
         machine.begin(&table, &header).ok()?;
-        Some(Self(machine, table, deadlines))
+        Some(Self {
+            machine,
+            table,
+            date_ms,
+            dates: deadlines,
+        })
     }
 
-    /// A deadline that was read keeps its date. One that the transaction has set counts from the
-    /// commit, so that it is never early.
+    /// A deadline that was read or given as a date keeps it. A duration that the transaction has
+    /// set counts from the commit, so that it is never early.
     fn expiry(&self, expires_ms: u64) -> Expiry {
-        match self.2.get(&expires_ms) {
+        match self.dates.get(&expires_ms) {
             Some(expiry) => *expiry,
             None if expires_ms == 0 => Expiry::Clear,
             None => Expiry::Set(Deadline::After(signed(expires_ms))),
+        }
+    }
+
+    /// Records a deadline that the transaction sets. Its duration may equal an earlier one's.
+    fn note(&mut self, deadline: Deadline) {
+        let unsigned = |ms| u64::try_from(ms).unwrap_or(0);
+        match deadline {
+            Deadline::At(date) if unsigned(date) > self.date_ms => {
+                let duration = unsigned(date) - self.date_ms;
+                self.dates.insert(duration, Expiry::Set(deadline));
+            }
+            Deadline::At(_) => {}
+            Deadline::After(duration) => {
+                self.dates.remove(&unsigned(duration));
+            }
         }
     }
 
@@ -202,16 +228,18 @@ impl Model {
         if !matters {
             return Step::Same(command.clone());
         }
-        let Ok(reply) = self.0.execute(&mut self.1, command, true);
-        // A new duration may equal one that was read.
+        let Ok(reply) = self.machine.execute(&mut self.table, command, true);
         if let Command::Put(Put {
-            expiry: Expiry::Set(_),
+            expiry: Expiry::Set(deadline),
             ..
         })
-        | Command::GetExpire { .. }
-        | Command::Expire { .. } = command
+        | Command::GetExpire {
+            expiry: Expiry::Set(deadline),
+            ..
+        }
+        | Command::Expire { deadline, .. } = command
         {
-            self.2.clear();
+            self.note(*deadline);
         }
         let has_acted = matches!(reply, Reply::Ok | Reply::Integer(1));
         match command {
@@ -219,7 +247,7 @@ impl Model {
             Command::Rename { source, target, .. }
                 if has_acted
                     && source != target
-                    && let Some((meta, value)) = self.1.0.get(*target) =>
+                    && let Some((meta, value)) = self.table.0.get(*target) =>
             {
                 Step::Moves {
                     reply,

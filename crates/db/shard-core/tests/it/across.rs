@@ -14,12 +14,17 @@ use shard_core::{Coordinator, end_part, is_moving, run_across};
 use stdx::GroupId;
 
 #[derive(Default)]
-struct Group(StateMachine, MapTable);
+struct Group(StateMachine, MapTable, IdleMs);
+
+/// How long the group has been idle.
+type IdleMs = u64;
 
 impl Group {
     fn run(&mut self, commands: &Batch) -> Vec<Reply> {
         let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
-        begin_payload(&mut entry, 1_000);
+        // Reads are not logged, so they do not advance the group's time.
+        let is_read = commands.each().all(|(command, _)| command.is_read());
+        begin_payload(&mut entry, 1_000 + if is_read { 0 } else { self.2 });
         entry.extend_from_slice(commands.bytes());
         let applied = self.0.apply_entry(&mut self.1, &entry, Some(&mut replies));
         applied.expect("it was encoded here");
@@ -97,6 +102,10 @@ impl Coordinator for Two {
 
     fn unique(&self) -> [u8; 16] {
         (self.state().asked as u128).to_le_bytes()
+    }
+
+    fn date_ms(&self) -> u64 {
+        1_000 + self.state().groups[0].2
     }
 
     fn supports_parallel_commit(&self) -> bool {
@@ -302,4 +311,44 @@ fn a_key_that_changed_after_it_was_read_is_renamed_by_another_attempt() {
     two.state().put_off = Some((3, Reply::Integer(0)));
     assert!(now(run_across(&two, &command, 0)).is_ok_and(|reply| is_moving(&reply)));
     assert_same(one, &two, &command);
+}
+
+#[test]
+fn deadlines_before_a_rename_are_exact_after_the_groups_were_idle() {
+    let (source, target) = (b"a", b"b");
+    let deadlines = [
+        Deadline::At(2_000),
+        Deadline::At(9_000),
+        Deadline::After(700),
+    ];
+    for (key, deadline) in [source, target]
+        .into_iter()
+        .flat_map(|key| deadlines.map(|it| (key, it)))
+    {
+        for only_if_absent in [false, true] {
+            let (mut one, two) = both();
+            one.2 = 3_000;
+            for group in &mut two.state().groups {
+                group.2 = 3_000;
+            }
+            let expire = Command::Expire {
+                key,
+                deadline,
+                condition: kv_core::ExpireCondition::default(),
+            };
+            let then = vec![
+                expire,
+                Command::Rename {
+                    source,
+                    target,
+                    only_if_absent,
+                },
+            ];
+            let transaction = Transaction {
+                then,
+                ..Transaction::default()
+            };
+            assert_same(one, &two, &Command::Transaction(Box::new(transaction)));
+        }
+    }
 }
