@@ -26,6 +26,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::collections::is_reserved;
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::shards::{Decision, HeldPart, Part, PartStep};
 use kv_core::{
@@ -49,6 +50,9 @@ const RETRY: Reply = Reply::Error(ReplyError::Held);
 
 /// The command cannot be split by group, or some node does not support that yet. Nothing ran.
 const UNSUPPORTED: Reply = Reply::Error(ReplyError::AcrossGroups);
+
+/// The command names a key of a page. Nothing ran.
+const RESERVED_KEY: Reply = Reply::Error(ReplyError::WrongType);
 
 /// A prepared part that has held its locks this long is resolved by its group.
 pub const HELD_MAX: Duration = Duration::from_secs(2);
@@ -231,6 +235,7 @@ pub async fn run_across<C: Coordinator>(
             Shape::Foreseen(Reply::Ok),
         ),
         Command::Read(_) | Command::Keys { .. } => return Ok(UNSUPPORTED),
+        _ if needs_rewrite(command) && reserved_key(command).is_some() => return Ok(RESERVED_KEY),
         Command::Transaction(transaction) => ((**transaction).clone(), Shape::Same),
         Command::MultiPut {
             pairs,
@@ -264,6 +269,13 @@ pub async fn run_across<C: Coordinator>(
         is_shared: false,
     };
     commit(coordinator, &request, attempt).await
+}
+
+/// A key of the command that is reserved for the pages of collections. It fails the whole command.
+fn reserved_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
+    let mut found = None;
+    command.for_each_key(&mut |key| found = found.or_else(|| is_reserved(key).then_some(key)));
+    found
 }
 
 /// Makes one brief attempt to run the writes of several clients as one transaction.

@@ -14,7 +14,7 @@ use kv_core::{
     StateMachine, Transaction, TransactionReply,
 };
 
-use super::{Coordinator, look, only_if};
+use super::{Coordinator, RESERVED_KEY, look, only_if, reserved_key};
 
 /// What a transaction would do, given the keys as they were read.
 pub(super) struct Rewrite<'a> {
@@ -79,6 +79,7 @@ impl<'a> Rewrite<'a> {
         let mut keys: Vec<_> = transaction.first_key().into_iter().collect();
         keys.extend(transaction.compares.iter().map(|it| it.key));
         let commands = transaction.commands().filter(|it| needs_rewrite(it));
+        let commands = commands.filter(|it| reserved_key(it).is_none());
         commands.for_each(|it| it.for_each_key(&mut |key| keys.push(key)));
         let (mut seen, mut guards) = (BTreeMap::new(), Vec::new());
         for key in keys {
@@ -223,6 +224,9 @@ impl Model {
     }
 
     fn step<'a>(&mut self, command: &Command<'a>, seen: &BTreeMap<&[u8], Seen>) -> Step<'a> {
+        if needs_rewrite(command) && reserved_key(command).is_some() {
+            return Step::Known(RESERVED_KEY, Vec::new());
+        }
         let mut matters = matches!(command, Command::Clear | Command::Database(_));
         command.for_each_key(&mut |key| matters |= seen.contains_key(key));
         if !matters {

@@ -10,7 +10,7 @@ use kv_core::{
 };
 use stdx::GroupId;
 
-use super::Coordinator;
+use super::{Coordinator, reserved_key};
 use crate::configuration::HOME;
 
 /// The group that an attempt asks for each slot of its keys.
@@ -163,6 +163,10 @@ fn split_command<'a>(
     if groups.len() <= 1 {
         let group = groups.into_keys().next().unwrap_or(HOME);
         return Some([(group, command.clone())].into());
+    }
+    if let Some(key) = reserved_key(command) {
+        // That fragment fails, so the others must not run.
+        groups.retain(|group, _| *group == group_of(key));
     }
     match command {
         Command::Delete { .. } => {

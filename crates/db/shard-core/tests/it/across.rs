@@ -334,7 +334,7 @@ fn deadlines_before_a_rename_are_exact_after_the_groups_were_idle() {
             let expire = Command::Expire {
                 key,
                 deadline,
-                condition: kv_core::ExpireCondition::default(),
+                condition: kv_core::ExpireCondition::Always,
             };
             let then = vec![
                 expire,
@@ -349,6 +349,35 @@ fn deadlines_before_a_rename_are_exact_after_the_groups_were_idle() {
                 ..Transaction::default()
             };
             assert_same(one, &two, &Command::Transaction(Box::new(transaction)));
+        }
+    }
+}
+
+#[test]
+fn a_reserved_key_fails_the_whole_command() {
+    let reserved = b"\x00\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4\x00{b}x";
+    let mut commands = vec![Command::Delete {
+        keys: vec![b"a", reserved],
+    }];
+    for flag in [false, true] {
+        commands.push(Command::Rename {
+            source: b"a",
+            target: reserved,
+            only_if_absent: flag,
+        });
+        commands.push(Command::MultiPut {
+            pairs: vec![(b"d", b"1"), (reserved, b"2")],
+            only_if_none_exists: flag,
+        });
+    }
+    for command in commands {
+        let transaction = Transaction {
+            then: vec![command.clone()],
+            ..Transaction::default()
+        };
+        for command in [command, Command::Transaction(Box::new(transaction))] {
+            let (one, two) = both();
+            assert_same(one, &two, &command);
         }
     }
 }
