@@ -99,12 +99,17 @@ pub fn start(args: &LogArgs, node: Option<NodeId>) -> Result<()> {
         .map_err(|error| anyhow!("cannot start logging: {error}"))
 }
 
-/// From now on, drops log lines while their reader is stalled, so that a server keeps serving.
-pub(crate) fn drop_when_stalled() {
+/// From now on, drops printed and logged lines while their reader is stalled, so that a server keeps serving.
+pub fn drop_when_stalled() {
     // Without a stderr there is no reader to wait for.
     if let Ok(stream) = io::stderr().as_fd().try_clone_to_owned() {
         LOSSY.get_or_init(|| Mutex::new(Lossy::new(stream.into())));
     }
+}
+
+/// Whether a line for standard output must be dropped.
+pub(crate) fn is_stdout_stalled() -> bool {
+    LOSSY.get().is_some() && !lossy::has_room(&io::stdout(), lossy::STALL)
 }
 
 /// Writes a message to stderr regardless of the filter: verbatim, or as an event of a JSON log.
@@ -156,7 +161,7 @@ fn json_line(level: Level, target: &str, mut fields: Map<String, Value>) -> Opti
     Some(line.into())
 }
 
-fn write_line(line: impl Display) {
+pub(crate) fn write_line(line: impl Display) {
     write_bytes(format!("{line}\n").as_bytes());
 }
 

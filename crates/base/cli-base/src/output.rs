@@ -32,7 +32,12 @@ macro_rules! note {
 
 /// Prints to standard output. A closed pipe, as after `head`, is no error; [`check`] reports others.
 pub fn print(text: Arguments<'_>) {
-    if let Err(error) = Report.write_fmt(text) {
+    if crate::log::is_stdout_stalled() {
+        tracing::warn!(
+            "standard output is full, so this was not printed: {}",
+            text.to_string().trim_end()
+        );
+    } else if let Err(error) = Report.write_fmt(text) {
         FAILURE.get_or_init(|| error);
         CLOSED.notify_one();
     }
@@ -40,8 +45,7 @@ pub fn print(text: Arguments<'_>) {
 
 /// Prints a line to standard error in one write, so that lines of several processes don't mix.
 pub fn note(line: Arguments<'_>) {
-    // There is nowhere to report that stderr is closed.
-    let _closed = io::stderr().write_all(format!("{line}\n").as_bytes());
+    crate::log::write_line(line);
 }
 
 /// Waits until printing has failed. It ends a command that does nothing but print.

@@ -167,6 +167,7 @@ async fn check<S: Services>(matches: &ArgMatches) -> Result<()> {
 fn run_database(command: DatabaseCommand, log: &LogArgs) -> Result<ExitCode> {
     match command {
         DatabaseCommand::Up(up) => {
+            log::drop_when_stalled();
             log::start(log, None)?;
             runtime()?.block_on(up::run(up, log))
         }

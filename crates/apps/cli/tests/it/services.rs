@@ -259,7 +259,8 @@ fn a_node_serves_and_stops_while_its_log_is_not_read() {
     for (name, port) in ["http", "resp", "grpc"].into_iter().zip(port..) {
         command.arg(format!("--{name}-listen=127.0.0.1:{port}"));
     }
-    command.current_dir(directory.path()).stderr(log);
+    command.current_dir(directory.path());
+    command.stdout(log.try_clone().unwrap()).stderr(log);
     let mut node = testkit::Process(command.spawn().unwrap());
     wait_until("it is ready", || fetch(port, "/readyz").0 == 200);
     node.signal("-TERM");

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -14,7 +15,7 @@ use rustix::io::retry_on_intr;
 const CHUNK_BYTES: usize = if cfg!(target_os = "linux") { 4096 } else { 512 };
 
 /// A reader that frees no room for this long counts as stalled, until it does.
-const STALL: Duration = Duration::from_millis(200);
+pub(super) const STALL: Duration = Duration::from_millis(200);
 
 /// A stream that drops lines while it is full.
 #[derive(Debug)]
@@ -38,7 +39,7 @@ impl Lossy {
     /// Writes a line, including its newline. After a gap, `notice` makes a line that reports the
     /// number of dropped lines.
     pub(super) fn write(&mut self, line: &[u8], notice: impl FnOnce(u64) -> String) {
-        if self.dropped > 0 && self.has_room(Duration::ZERO) {
+        if self.dropped > 0 && has_room(&self.stream, Duration::ZERO) {
             let newline = if self.is_torn { "\n" } else { "" };
             let text = format!("{newline}{}\n", notice(self.dropped));
             if self.try_write(text.as_bytes()).is_ok() {
@@ -52,7 +53,7 @@ impl Lossy {
 
     fn try_write(&mut self, line: &[u8]) -> io::Result<()> {
         for chunk in line.chunks(CHUNK_BYTES) {
-            if !self.has_room(STALL) {
+            if !has_room(&self.stream, STALL) {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             self.stream.write_all(chunk)?;
@@ -60,13 +61,13 @@ impl Lossy {
         }
         Ok(())
     }
+}
 
-    /// Also true for a closed stream, or one that cannot be polled: the write then decides.
-    fn has_room(&self, timeout: Duration) -> bool {
-        let timeout = Timespec::try_from(timeout).ok();
-        let mut streams = [PollFd::new(&self.stream, PollFlags::OUT)];
-        retry_on_intr(|| poll(&mut streams, timeout.as_ref())) != Ok(0)
-    }
+/// Also true for a closed stream, or one that cannot be polled: the write then decides.
+pub(super) fn has_room(stream: &impl AsFd, timeout: Duration) -> bool {
+    let timeout = Timespec::try_from(timeout).ok();
+    let mut streams = [PollFd::new(stream, PollFlags::OUT)];
+    retry_on_intr(|| poll(&mut streams, timeout.as_ref())) != Ok(0)
 }
 
 #[cfg(test)]

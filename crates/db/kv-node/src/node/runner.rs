@@ -52,7 +52,7 @@ fn fail(shared: &Shared, reason: &str) {
     if shared.config.on_fatal == OnFatal::Abort {
         // The log collector may buffer the line above, so it is also written directly.
         let line = format!("fatal: {node} cannot continue: {reason}\n");
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
+        write_last_line(line);
         if shared.damaged.load(Ordering::Acquire) && repair::is_possible(shared) {
             tracing::warn!("{node} restarts to resync its unreadable data from its peers");
             let error = repair::restart();
@@ -63,6 +63,21 @@ fn fail(shared: &Shared, reason: &str) {
     shared.halted.store(true, Ordering::Release);
     shared.failed.send_replace(Some(reason.into()));
     shared.inbox.close();
+}
+
+/// Writes to stderr, but does not let a stalled reader keep a failed node alive.
+fn write_last_line(line: String) {
+    let (done, is_done) = std::sync::mpsc::sync_channel(1);
+    let write = move || {
+        done.send(std::io::Write::write_all(
+            &mut std::io::stderr(),
+            line.as_bytes(),
+        ))
+    };
+    // There is nowhere to report a failure.
+    if thread::Builder::new().spawn(write).is_ok() {
+        let _unseen = is_done.recv_timeout(Duration::from_secs(1));
+    }
 }
 
 /// The resources that a shutdown must stop.
