@@ -157,3 +157,31 @@ fn a_short_job_ends_while_a_long_one_occupies_the_only_slot() {
     assert_eq!(long.wait(), Some(0), "{}", work.read("log"));
     work.succeeds("mr verify long");
 }
+
+#[test]
+fn earlier_steps_are_neither_data_of_the_parent_directory_nor_partitions() {
+    let work = Workdir::new();
+    work.write("in.txt", "a b a\n");
+    work.succeeds("mr run wordcount -i in.txt -o all/day=2 -w 1 --then 'top --arg by=2 --arg n=1'");
+    assert_eq!(work.read("all/day=2/mr-out-0"), "a\t2\n");
+    work.succeeds("mr run wordcount -i all -o words -w 1 --reduces 1");
+    assert_eq!(work.read("words/mr-out-0"), "2\t1\na\t1\n");
+}
+
+#[test]
+fn a_second_chain_to_the_same_output_is_refused_before_it_writes() {
+    let work = Workdir::new();
+    work.write("a.txt", "a\n");
+    work.write("b.txt", "b\n");
+    work.write(
+        "map.sh",
+        "touch \"$1/runs\"; until [ -e \"$1/go\" ]; do sleep 0.02; done; cat\n",
+    );
+    let steps = r#"wordcount -o out -w 1 --then "--map 'sh $HERE/map.sh $HERE' --reduces 0""#;
+    let mut first = work.start(&format!("mr run {steps} -i a.txt"), "log");
+    wait_until("the second step runs", || work.path("runs").exists());
+    work.fails(&format!("mr run {steps} -i b.txt"), "is writing to");
+    work.write("go", "");
+    assert_eq!(first.wait(), Some(0));
+    assert_eq!(work.read("_out.steps/1/mr-out-0"), "a\t1\n");
+}

@@ -7,6 +7,11 @@ const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
 /// occurs twice, the innermost directory wins.
 pub(crate) fn partitions(location: &str) -> Vec<(String, Option<String>)> {
     let directories = location.rsplit_once('/').map_or("", |(parent, _)| parent);
+    // An earlier step of a chain writes beside the output, whose path says nothing about its rows.
+    let around = directories.rsplit('/').nth(1).unwrap_or_default();
+    if around.starts_with('_') && around.rsplit_once('.').is_some_and(|it| it.1 == "steps") {
+        return Vec::new();
+    }
     let pairs = directories
         .split('/')
         .filter_map(|name| name.split_once('='));
@@ -51,5 +56,6 @@ mod tests {
             .collect();
         let city = ("city", Some("S\u{e3}o P%"));
         assert_eq!(found, [("y", Some("2024")), city, ("n", None)]);
+        assert_eq!(partitions("/y=1/_day=2.steps/1/mr-out-0"), []);
     }
 }

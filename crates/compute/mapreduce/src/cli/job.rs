@@ -29,7 +29,7 @@ pub(crate) struct JobArgs {
     #[command(flatten)]
     first: StepArgs,
     /// Run another job on the output, such as --then 'top --arg by=2'; may be repeated. Earlier
-    /// steps write to OUTPUT.steps/1, 2, ...
+    /// steps write beside the output, to _NAME.steps/1, 2, ...
     #[arg(long, value_name = "JOB", allow_hyphen_values = true)]
     then: Vec<String>,
     /// Files, directories, patterns; may be repeated
@@ -154,7 +154,7 @@ impl JobArgs {
                 (request.input.format, request.input.encoding) = (None, Encoding::Bytes);
             }
             if number < steps.len() {
-                request.output = format!("{}.steps/{number}", output.trim_end_matches('/'));
+                request.output = step_output(&output, number);
                 request.overwrite = true;
                 request.options.output.separator = b'\t';
             }
@@ -240,6 +240,34 @@ impl JobArgs {
             config: self.limits.config()?,
         })
     }
+}
+
+/// The output of an earlier step. The underscore hides it from jobs that read the parent directory.
+fn step_output(output: &str, number: usize) -> String {
+    let output = output.trim_end_matches('/');
+    let (parent, name) = output.split_at(output.rfind('/').map_or(0, |at| at + 1));
+    format!("{parent}_{name}.steps/{number}")
+}
+
+/// Keeps a chain from replacing the input of another that is running: refuses it, or with
+/// `--overwrite` makes the other fail. The claims of `run` do not count if `no_run_is_alive`.
+pub(crate) fn settle_claims(steps: &[Step], no_run_is_alive: bool) -> Result<(), Error> {
+    let [_, .., last] = steps else { return Ok(()) };
+    for step in steps {
+        let storage = storage::open(&step.request.output)?;
+        let is_dead = |job: &String| no_run_is_alive && job.starts_with(publish::RUN);
+        let Some(job) = publish::claimant(&*storage)?.filter(|job| !is_dead(job)) else {
+            continue;
+        };
+        if !last.request.overwrite {
+            return Err(publish::claimed(&step.request.output, &job));
+        }
+        // A job beyond its commit point has read all its input.
+        if !publish::is_unfinished(&*storage, &job)? {
+            publish::release(&*storage)?;
+        }
+    }
+    Ok(())
 }
 
 impl LimitArgs {

@@ -80,6 +80,7 @@ pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCo
         say!("{}", client.submit_with(&request, files).await?);
         return Ok(ExitCode::SUCCESS);
     }
+    super::job::settle_claims(&steps, false)?;
     let mut started = Instant::now();
     let (status, request) = run_steps(&mut client, &steps, &mut started, || {}).await?;
     conclude(&status, request, started.elapsed())
@@ -106,18 +107,9 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         .await
         .context("cannot use the scheduler")?;
     let scratch = Scratch::take(&*storage, args.dir.as_deref().filter(|_| fleet.is_none()))?;
-    if scratch.is_alone() {
-        match publish::take_over(&*storage) {
-            Ok(false) => {}
-            Ok(true) => {
-                let output = storage.location();
-                note!("note: removed the leftover files of an interrupted run in {output}");
-            }
-            Err(error) => {
-                scratch.leave();
-                return Err(error);
-            }
-        }
+    if let Err(error) = prepare_outputs(&*storage, &steps, scratch.is_alone()) {
+        scratch.leave();
+        return Err(error);
     }
     let (ask, asked) = watch::channel(None);
     let job = async {
@@ -185,6 +177,19 @@ fn name_steps(steps: &mut [Step]) -> Result<Vec<Claim>, Error> {
         claims.push((storage::open(&request.output)?, id));
     }
     Ok(claims)
+}
+
+/// Removes what an interrupted run left, if no other `run` uses the output, and checks the claims.
+fn prepare_outputs(
+    output: &dyn storage::Storage,
+    steps: &[Step],
+    is_alone: bool,
+) -> Result<(), Error> {
+    if is_alone && publish::take_over(output)? {
+        let output = output.location();
+        note!("note: removed the leftover files of an interrupted run in {output}");
+    }
+    super::job::settle_claims(steps, is_alone)
 }
 
 /// The coordinator and workers of `run`.

@@ -158,6 +158,16 @@ pub(crate) fn not_empty(location: &str) -> Error {
         .hint("choose another --output, or add --overwrite to replace what is there")
 }
 
+/// The error for an output that another job has claimed.
+pub(crate) fn claimed(location: &str, job: &str) -> Error {
+    Error::new(format!(
+        "job {job} is writing to {location}, or was interrupted"
+    ))
+    .hint(
+        "choose another --output; if that job is no longer running, add --overwrite to replace it",
+    )
+}
+
 /// Prepares and claims a job's output location.
 pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Result<(), Error> {
     let location = storage.location();
@@ -169,11 +179,7 @@ pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Resu
             return Err(not_empty(location));
         }
         if let Some(other) = &claimant {
-            let what = format!("job {other} is writing to {location}, or was interrupted");
-            return Err(Error::new(what).hint(
-                "choose another --output; if that job is no longer running, add --overwrite to \
-                 replace it",
-            ));
+            return Err(claimed(location, other));
         }
     }
     if has_output || claimant.is_some() {
