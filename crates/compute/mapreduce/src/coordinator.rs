@@ -85,9 +85,15 @@ pub(crate) async fn run_with_http(
     let local = arrivals.local_addr();
     ready(local);
     let (leading, leading_changes) = watch::channel(None);
-    let leader_timeout = match config.store {
-        Location::Directory(_) => limits::STORE_OPENS,
-        Location::Cluster(_) => limits::LEADER_RENEW * 2,
+    let standby = match config.store {
+        Location::Directory(_) => (
+            limits::STORE_OPENS,
+            "this coordinator's disk is full, or its store is still opening",
+        ),
+        Location::Cluster(_) => (
+            limits::LEADER_RENEW * 2,
+            "this coordinator is on standby: another one is the leader",
+        ),
     };
     let scratch = scratch(&config.store);
     let pages = http::Pages {
@@ -96,7 +102,7 @@ pub(crate) async fn run_with_http(
         scratch: scratch.clone(),
     };
     let _serving = port.map(|port| port.spawn(Arc::new(pages)));
-    let service = service::Service::new(leading_changes, leader_timeout, scratch.clone());
+    let service = service::Service::new(leading_changes, standby, scratch.clone());
     let server = CoordinatorServer::new(service)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);

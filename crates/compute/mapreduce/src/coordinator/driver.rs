@@ -491,9 +491,14 @@ impl Driver {
             return Ok(());
         }
         if let Some(at) = self.queue.iter().position(|queued| queued == id) {
-            self.queue.remove(at);
+            let spec = self.persisted.spec(id).await?;
             let outcome = Outcome::Failed(JobError::Killed { reason });
-            return self.finish(id, outcome).await;
+            self.finish(id, outcome).await?;
+            self.queue.remove(at);
+            if timeout(limits::LAST_WORDS, give_back(&spec)).await.is_err() {
+                tracing::warn!("the output store timed out; the job's claim may remain");
+            }
+            return Ok(());
         }
         Err(if self.jobs.contains_key(id) {
             Error::new(format!("job {id} has already ended"))

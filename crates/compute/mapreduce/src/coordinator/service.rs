@@ -31,6 +31,8 @@ pub(crate) struct Service {
     /// How long to wait for it: an embedded store opens soon, but another coordinator may keep
     /// leading.
     leader_timeout: Duration,
+    /// The error after that time.
+    not_leading: &'static str,
     /// The directory for histories before they are uploaded to an object store.
     scratch: PathBuf,
     connections: AtomicU64,
@@ -39,12 +41,13 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) const fn new(
         leading: watch::Receiver<Option<mpsc::Sender<Input>>>,
-        leader_timeout: Duration,
+        (leader_timeout, not_leading): (Duration, &'static str),
         scratch: PathBuf,
     ) -> Self {
         Self {
             leading,
             leader_timeout,
+            not_leading,
             scratch,
             connections: AtomicU64::new(1),
         }
@@ -60,9 +63,7 @@ impl Service {
         match tokio::time::timeout(self.leader_timeout, wait).await {
             Ok(Ok(Some(inputs))) => Ok(inputs),
             Ok(_) => Err(Status::unavailable("the coordinator is stopping")),
-            Err(_) => Err(Status::unavailable(
-                "this coordinator is on standby: another one is the leader",
-            )),
+            Err(_) => Err(Status::unavailable(self.not_leading)),
         }
     }
 
@@ -197,10 +198,24 @@ impl Coordinator for Service {
 
     async fn kill(&self, request: Request<KillRequest>) -> Result<Response<KillReply>, Status> {
         let KillRequest { job, reason } = request.into_inner();
+        let statuses = match Self::watch(self, job.clone()).await {
+            Err(status) if status.code() != tonic::Code::NotFound => return Err(status),
+            // The kill has the better error for an unknown job.
+            found => found,
+        };
         let (reply, answer) = oneshot::channel();
         let input = Input::Kill { job, reason, reply };
         let result = self.ask(input, answer).await?;
         result.map_err(|error| status_of(&error))?;
+        let mut statuses = statuses?;
+        // The next leader knows of the kill only once the job's end is stored.
+        let ended = statuses.wait_for(|it| matches!(it.summary.state, State::Ended(_)));
+        if ended.await.is_err() {
+            let error = Error::new("the coordinator stopped leading, and the job may continue");
+            return Err(status_of(
+                &error.hint("check with `kontiki mr status`, and kill it again"),
+            ));
+        }
         Ok(Response::new(KillReply {}))
     }
 
