@@ -37,7 +37,7 @@ pub fn explain(location: &str, error: &Error) -> StorageError {
     };
     match status {
         Some(401 | 403) => StorageError::Refused { location, reason },
-        Some(404) => StorageError::NoBucket { location, reason },
+        Some(404) if !text.contains("NoSuchKey") => StorageError::NoBucket { location, reason },
         Some(408 | 429 | 500..) => StorageError::Away { location, reason },
         None if is_network(error) => StorageError::Away { location, reason },
         _ => StorageError::Failed { location, reason },
