@@ -82,6 +82,9 @@ impl Pool {
         let listener = listen::bind(&super::resolve(address)?[0].to_string(), reach)?.listener()?;
         files::make_dir(&args.blocks)
             .with_context(|| format!("cannot create {}", args.blocks.display()))?;
+        if let Err(error) = files::Staged::new(&args.blocks.join("probe"), b"\n") {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot save blocks in {}", args.blocks.display());
+        }
         Ok(Some(Self {
             args,
             listener,

@@ -1,19 +1,22 @@
 //! Saves solved blocks at once, and submits them from a queue, so that a slow node loses none.
 
-use std::io::Write as _;
+use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cli_base::say;
 use miner::stratum::Solved;
 use miner::template::{self, Template};
 use miner_kernels::Header;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::{BLOCKS_MAX, LOG_TARGET, StratumArgs, shell};
 
 /// The pauses between the attempts of a submit command that fails.
 const RETRY_SECONDS: [u64; 5] = [1, 2, 4, 8, 16];
+/// The pause between attempts to save a block.
+const SAVE_RETRY: Duration = Duration::from_secs(1);
 /// How long a server that is stopping keeps submitting.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
@@ -87,35 +90,51 @@ impl<'a> Delivery<'a> {
         mut found: mpsc::Receiver<Solved>,
         queue: mpsc::Sender<(Header, String)>,
     ) {
-        while let Some(solved) = found.recv().await {
+        let (mut unsaved, mut retry) = (
+            VecDeque::<(u32, Header, String)>::new(),
+            interval(SAVE_RETRY),
+        );
+        retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let solved = tokio::select! {
+                solved = found.recv() => solved,
+                _ = retry.tick(), if !unsaved.is_empty() => {
+                    unsaved.retain(|(height, header, text)| self.save(*height, *header, text).is_err());
+                    continue;
+                }
+            };
+            let Some(solved) = solved else { return };
             let (header, template) = (solved.header, &solved.template);
             if self.is_stale(header) {
                 continue;
             }
             let mut text = template::hex(&template.block(header, solved.extra_nonce)) + "\n";
             text.extend(template.submission().map(|argument| argument + "\n"));
-            let is_saved = self.save(template.height(), header, &text);
-            if self.args.submit_command.is_none() {
-                if is_saved {
-                    self.delivered(header);
-                }
-            } else if queue.try_send((header, text)).is_err() {
+            if let Err(error) = self.save(template.height(), header, &text) {
+                // The server may stop before a retry succeeds.
+                let (hash, blocks, block) =
+                    (header.hash(), self.args.blocks.display(), text.trim_end());
+                tracing::error!(target: LOG_TARGET, %error, block, "cannot save block {hash} in {blocks}; retrying");
+                unsaved.truncate(BLOCKS_MAX - 1);
+                unsaved.push_front((template.height(), header, text.clone()));
+            }
+            if self.args.submit_command.is_some() && queue.try_send((header, text)).is_err() {
                 let hash = header.hash();
                 tracing::error!(target: LOG_TARGET, "block {hash} is not submitted: the queue is full");
             }
         }
     }
 
-    fn save(&self, height: u32, header: Header, text: &str) -> bool {
+    fn save(&self, height: u32, header: Header, text: &str) -> std::io::Result<()> {
         let (directory, hash) = (&self.args.blocks, header.hash());
         let path = directory.join(format!("{height}-{hash}.hex"));
-        let saved = files::make_dir(directory)
-            .and_then(|()| files::replace(&path, text.as_bytes()))
-            .and_then(|()| writeln!(std::io::stdout(), "block {height}: {}", path.display()));
-        if let Err(error) = &saved {
-            tracing::error!(target: LOG_TARGET, %error, "cannot save or report {}", path.display());
+        files::make_dir(directory)?;
+        files::replace(&path, text.as_bytes())?;
+        say!("block {height}: {}", path.display());
+        if self.args.submit_command.is_none() {
+            self.delivered(header);
         }
-        saved.is_ok()
+        Ok(())
     }
 
     fn is_stale(&self, header: Header) -> bool {
