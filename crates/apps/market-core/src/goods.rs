@@ -165,12 +165,14 @@ impl Shelf {
         Ok(())
     }
 
-    /// Sets the stock. If more is reserved, the latest reservations shrink.
+    /// Sets the stock. If more is reserved, the latest reservations shrink, those of carts first.
     fn set(&mut self, stock: i64, now: Moment) {
         self.stock = stock;
         self.holds.retain(|hold| hold.until > now);
         let mut left = stock;
-        for hold in &mut self.holds {
+        let is_order = |hold: &&mut Hold| hold.by.starts_with(crate::order::HOLDER_PREFIX);
+        let (orders, carts): (Vec<_>, Vec<_>) = self.holds.iter_mut().partition(is_order);
+        for hold in orders.into_iter().chain(carts) {
             hold.quantity = hold.quantity.min(left);
             left -= hold.quantity;
         }

@@ -299,8 +299,11 @@ impl Order {
 
 /// The name under which an unpaid order reserves its goods.
 pub(crate) fn holder(id: &OrderId) -> String {
-    format!("o:{id}")
+    format!("{HOLDER_PREFIX}{id}")
 }
+
+/// Tells the reservations of orders from those of carts.
+pub(crate) const HOLDER_PREFIX: &str = "o:";
 
 /// One line of a purchase request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -586,13 +589,26 @@ pub(crate) fn fulfil(
     Ok(())
 }
 
-/// Returns whether the order's reservation and the free stock cover its goods.
-pub(crate) fn can_be_had(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
+/// Returns whether the order's goods are on sale, and its reservation and the free stock cover them.
+///
+/// # Errors
+///
+/// When a record is damaged.
+pub fn can_be_had(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
     let keys = order.lines.iter();
-    draft.need(keys.flat_map(|line| [Shelf::key(&line.item), Inbox::key(&line.seller)]))?;
+    draft.need(keys.flat_map(|line| {
+        [
+            Item::key(&line.item),
+            Shelf::key(&line.item),
+            Inbox::key(&line.seller),
+        ]
+    }))?;
     let holder = holder(&order.id);
     for line in &order.lines {
-        if shelf(draft, line.item)?.free_for(&holder, draft.now()) < line.quantity {
+        // A cancellation returns units to the stock of a withdrawn item too.
+        if draft.get::<Item>(&line.item)?.is_none_or(|item| item.gone)
+            || shelf(draft, line.item)?.free_for(&holder, draft.now()) < line.quantity
+        {
             return Ok(false);
         }
     }

@@ -236,7 +236,10 @@ fn apply(
         release(draft, order)?;
         order.pay = Pay::Off;
     }
-    let what = format!("it can no longer be delivered: {amount} will be refunded");
+    let what = match order.is_cancelled() {
+        true => format!("it can no longer be delivered: {amount} will be refunded"),
+        false => format!("an unexpected payment of {amount} will be refunded"),
+    };
     tell_buyer(draft, &id, &what)?;
     let last = order.payments.len() - 1;
     refund(draft, buyer, order, last, amount.minor);

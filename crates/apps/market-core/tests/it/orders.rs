@@ -287,3 +287,21 @@ fn an_item_is_bought_and_rated_only_where_it_was_listed() {
     assert_eq!(market.assert_sound().sold, 1);
     assert_eq!(market.database.notices(&shop()), []);
 }
+
+#[test]
+fn a_payment_for_a_withdrawn_item_is_refunded_although_units_have_come_back() {
+    let mut market = Market::new();
+    let item = market.sell(&shop(), "Vase", 2);
+    let paid = buy(&mut market, item, "a", None, later());
+    report(&mut market, &paid, Event::Paid);
+    let due = buy(&mut market, item, "b", None, later());
+    market
+        .run(move |draft| market_core::goods::withdraw(draft, &shop(), item))
+        .unwrap();
+    cancel_as(&mut market, shop(), &paid.id);
+    report(&mut market, &due, Event::Paid);
+    let order: Order = market.database.get(&(anna(), due.id)).unwrap();
+    assert_eq!(order.pay, Pay::Off);
+    assert_eq!(market.database.begin_with(REFUNDS).count(), 2);
+    market.assert_sound();
+}

@@ -273,7 +273,7 @@ impl Site {
                     @if let Some(minutes) = minutes_until(*until, now()) {
                         p { "Your items are reserved for " (minutes) "." }
                     } @else {
-                        p { "Your reservation has expired. You can still pay: items that have sold out are refunded." }
+                        p { "Your reservation has expired. You can still pay while all its items are available." }
                     }
                     @if self.payments.named(provider).is_some() {
                         a.button.strong href=(format_args!("/orders/{}/pay", order.id)) { "Pay " (total.to_string()) }

@@ -147,9 +147,18 @@ pub(super) async fn go(
     let market_core::order::Pay::Due { provider, .. } = &order.pay else {
         return Ok(see(&here));
     };
+    let due = order.clone();
+    let rule = move |draft: &mut Draft<'_>| market_core::order::can_be_had(draft, &due);
+    let why = "an item of this order is no longer available, so a payment would be refunded: \
+               cancel the order, or try again later";
+    let can_be_paid = site.shop.counter.run(rule).await?;
+    let may_start = can_be_paid
+        .then_some(())
+        .ok_or_else(|| Refusal::State(why.into()));
     if let Some(stripe) = site.stripe(provider) {
-        return super::stripe::pay(&site, stripe, &member, &id).await;
+        return super::stripe::pay(&site, stripe, &member, &id, may_start).await;
     }
+    may_start?;
     let provider = site.payments.named(provider);
     let provider = provider
         .ok_or_else(|| Refusal::State("this payment method is currently unavailable".into()))?;

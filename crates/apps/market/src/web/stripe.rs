@@ -25,8 +25,15 @@ const PASSES_MAX: usize = 3;
 /// The buyer and the order.
 type Id = (Party, OrderId);
 
-/// Redirects to the order's open session, which is created if there is none.
-pub(super) async fn pay(site: &Site, stripe: &Stripe, member: &Member, id: &Id) -> Page {
+/// Redirects to the order's open session, which is created if there is none. A payment that was
+/// already made is recorded even if `may_start` refuses a new one.
+pub(super) async fn pay(
+    site: &Site,
+    stripe: &Stripe,
+    member: &Member,
+    id: &Id,
+    may_start: Result<(), Refusal>,
+) -> Page {
     for _ in 0..PASSES_MAX {
         let key = id.clone();
         let rule = move |draft: &mut Draft<'_>| begin(draft, &key);
@@ -35,13 +42,16 @@ pub(super) async fn pay(site: &Site, stripe: &Stripe, member: &Member, id: &Id) 
         };
         let session = match &checkout.state {
             State::Created(session) => site.retrieve(stripe, id, &checkout, session).await?,
-            State::Creating | State::Closed => site.create(stripe, id, &order, &checkout).await?,
+            State::Creating | State::Closed => {
+                may_start.clone()?;
+                site.create(stripe, id, &order, &checkout).await?
+            }
         };
         let Some(session) = session else {
             continue;
         };
         match site.apply(id, session).await? {
-            Progress::Open(url) => return Ok(see(&url)),
+            Progress::Open(url) => return Ok(may_start.map(|()| see(&url))?),
             Progress::Processing => return processing(site, member, &id.1).await,
             Progress::Paid => return Ok(see(&format!("/orders/{}", id.1))),
             Progress::Closed | Progress::Foreign => {}
