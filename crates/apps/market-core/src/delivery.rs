@@ -71,16 +71,37 @@ pub fn cancel(
     who: &Party,
     id: &(Party, OrderId),
 ) -> Result<Vec<FanId>, Halt> {
+    cancel_parts(draft, who, (*who != id.0).then_some(who), id)
+}
+
+/// Like [`cancel`], for one seller's part only, also if that seller is the buyer. `by` is the seller
+/// or an administrator.
+///
+/// # Errors
+///
+/// As [`cancel`].
+pub fn cancel_part(
+    draft: &mut Draft<'_>,
+    by: &Party,
+    seller: &Party,
+    id: &(Party, OrderId),
+) -> Result<Vec<FanId>, Halt> {
+    cancel_parts(draft, by, Some(seller), id)
+}
+
+/// Cancels the part of the seller `only`, or else all parts.
+fn cancel_parts(
+    draft: &mut Draft<'_>,
+    by: &Party,
+    only: Option<&Party>,
+    id: &(Party, OrderId),
+) -> Result<Vec<FanId>, Halt> {
     let mut order = existing(draft, id)?;
-    let is_buyer = *who == id.0;
-    let parts: Vec<(Party, PartState)> = order
+    let mine: Vec<(Party, PartState)> = order
         .sellers()
         .into_iter()
-        .map(|(p, s)| (p.clone(), s))
-        .collect();
-    let mine: Vec<(Party, PartState)> = parts
-        .into_iter()
-        .filter(|(seller, _)| is_buyer || seller == who)
+        .filter(|(seller, _)| only.is_none_or(|only| only == *seller))
+        .map(|(seller, state)| (seller.clone(), state))
         .collect();
     if mine.is_empty() {
         return Err(Refusal::Unknown(format!("order {}", id.1).into()).into());
@@ -123,7 +144,7 @@ pub fn cancel(
     for seller in &open {
         sale::end(draft, seller, &id.0, &order)?;
         order.parts.insert(seller.clone(), PartState::Cancelled);
-        if is_buyer && order.is_settled() {
+        if only != Some(by) && order.is_settled() {
             let news = News::Returned {
                 buyer: id.0.clone(),
                 order: id.1.clone(),
@@ -131,8 +152,8 @@ pub fn cancel(
             draft.notify(seller, news)?;
         }
     }
-    if !is_buyer {
-        let seller = seller_name(draft, who)?;
+    if let Some(seller) = only {
+        let seller = seller_name(draft, seller)?;
         tell_buyer(draft, id, &format!("{seller} can't deliver it"))?;
     }
     draft.put(id, order);

@@ -78,7 +78,7 @@ pub enum News {
         /// The order.
         order: OrderId,
     },
-    /// To the seller: the buyer cancelled the order.
+    /// To the seller: the buyer or an administrator cancelled the order.
     Returned {
         /// The buyer.
         buyer: Party,

@@ -19,7 +19,7 @@ enum Topic {
     Updated(Vec<Box<str>>),
     /// To a seller: there is something to send.
     Sold,
-    /// To a seller: the buyer cancelled.
+    /// To a seller: the buyer or an administrator cancelled.
     Cancelled,
 }
 
@@ -61,7 +61,9 @@ pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
             }
             Topic::Cancelled => {
                 let lines = lines(&order, Some(&recipient));
-                let text = format!("{buyer} cancelled. Do not send:\n\n{lines}\nYour orders:");
+                let text = format!(
+                    "The order of {buyer} was cancelled. Do not send:\n\n{lines}\nYour orders:"
+                );
                 (
                     format!("Order {number} is cancelled"),
                     text,

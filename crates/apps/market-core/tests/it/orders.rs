@@ -305,3 +305,24 @@ fn a_payment_for_a_withdrawn_item_is_refunded_although_units_have_come_back() {
     assert_eq!(market.database.begin_with(REFUNDS).count(), 2);
     market.assert_sound();
 }
+
+#[test]
+fn an_administrator_cancels_only_the_part_that_the_buyer_sells_and_she_is_told() {
+    let mut market = Market::new();
+    let (own, other) = (
+        market.sell(&anna(), "Cup", 1),
+        market.sell(&shop(), "Vase", 1),
+    );
+    put(&mut market, anna(), own, 1).unwrap();
+    let order = buy(&mut market, other, "a", None, later());
+    report(&mut market, &order, Event::Paid);
+    let id = (anna(), order.id.clone());
+    market
+        .run(move |draft| market_core::delivery::cancel_part(draft, &ben(), &anna(), &id))
+        .unwrap();
+    let order: Order = market.database.get(&(anna(), order.id)).unwrap();
+    assert_eq!(order.remaining(), order.part_total(&shop()));
+    let notices = format!("{:?}", market.database.notices(&anna()));
+    assert!(notices.contains("Returned"), "{notices}");
+    market.assert_sound();
+}

@@ -56,7 +56,7 @@ impl Shop {
                 (text, "/desk".to_owned())
             }
             News::Returned { buyer, order } => {
-                let text = format!("{buyer} cancelled order {order}");
+                let text = format!("Order {order} of {buyer} was cancelled");
                 (text, "/desk".to_owned())
             }
             News::Changed { item, price, .. } => {

@@ -110,7 +110,10 @@ fn filters(path: &str, asked: &Fields) -> Markup {
 
 fn row(buyer: &Party, order: &Order, filter: &Filter) -> Markup {
     let sellers = filter.parts(buyer, order);
-    let total = sellers.iter().map(|it| order.refundable(it).minor).sum();
+    let kept = sellers
+        .iter()
+        .filter(|it| Status::of(order, it) != Status::Cancelled);
+    let total = kept.map(|it| order.refundable(it).minor).sum();
     let lines = sellers.iter().flat_map(|seller| order.lines_of(seller));
     let lines = lines.map(|line| format!("{} \u{d7} {}", line.quantity, line.name));
     let with = |status| sellers.iter().find(|it| Status::of(order, it) == status);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use market_core::delivery::cancel;
+use market_core::delivery::cancel_part;
 use market_core::order::{Order, OrderId, PartState, Pay};
 use market_core::payment::Refund;
 use market_core::refund::{Request, grant};
@@ -60,7 +60,10 @@ pub(in crate::web) async fn act(
         .as_ref()
         .map_or_else(|| "/desk".to_owned(), |_| link(&id.0, &id.1));
     let seller = named.unwrap_or_else(|| member.party.clone());
-    match site.act_on(seller, id.clone(), &fields).await {
+    match site
+        .act_on(member.party.clone(), seller, id.clone(), &fields)
+        .await
+    {
         Ok(fans) => {
             for fan in fans {
                 site.shop.tell(Some(fan));
@@ -86,6 +89,7 @@ fn tracking(fields: &Fields, prefix: &str) -> Tracking {
 impl Site {
     async fn act_on(
         &self,
+        by: Party,
         seller: Party,
         id: (Party, OrderId),
         fields: &Fields,
@@ -98,7 +102,13 @@ impl Site {
                     move |draft: &mut Draft<'_>| ship_tracked(draft, &seller, &id, &shown, &typed);
                 counter.run(rule).await.map(|()| Vec::new())
             }
-            "cancel" => counter.run(move |draft| cancel(draft, &seller, &id)).await,
+            "cancel" => {
+                let key = id.clone();
+                let rule = move |draft: &mut Draft<'_>| cancel_part(draft, &by, &seller, &key);
+                let fans = counter.run(rule).await?;
+                self.expire_checkout(&id).await?;
+                Ok(fans)
+            }
             "refund" => {
                 let currency = fields.text("currency").parse()?;
                 let mut request = Request {
@@ -227,8 +237,13 @@ fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup 
                 details.apart {
                     summary { "Cancel" }
                     (form(html! {
-                        p { "The goods return to stock, and a payment is refunded." }
-                        button name="do" value="cancel" { "Cancel this part" }
+                        @if status == Status::Unpaid && order.sellers().len() > 1 {
+                            p { "The order is unpaid, so the other sellers' parts are cancelled too." }
+                            button name="do" value="cancel" { "Cancel the whole order" }
+                        } @else {
+                            p { "The goods return to stock, and a payment is refunded." }
+                            button name="do" value="cancel" { "Cancel this part" }
+                        }
                     }))
                 }
             }
