@@ -127,8 +127,14 @@ impl Stripe {
         refund: &Refund,
         amount: i64,
     ) -> Result<Option<String>, ApiError> {
-        if let Some(existing) = self.find_refund(id, &refund.reference).await? {
-            return Ok(existing.failure());
+        match self.find_refund(id, &refund.reference).await {
+            Ok(Some(existing)) => return Ok(existing.failure()),
+            Ok(None) => {}
+            // The payment belongs to another account or mode.
+            Err(ApiError::Status { code, message, .. }) if code == "resource_missing" => {
+                return Ok(Some(message));
+            }
+            Err(error) => return Err(error),
         }
         let form = vec![
             ("payment_intent", refund.reference.to_string()),
