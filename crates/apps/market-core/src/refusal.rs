@@ -56,7 +56,7 @@ pub enum Refusal {
     #[error("{0}")]
     Limit(Box<str>),
     /// Temporarily unavailable; nothing was changed.
-    #[error("the market's database is unavailable: {0}; nothing was changed, try again")]
+    #[error("the market's storage is unavailable: {0}; nothing was changed, try again")]
     Unavailable(Box<str>),
     /// The market stopped, and the outcome is unknown.
     #[error("the market stopped; the outcome is unknown")]

@@ -268,6 +268,10 @@ impl Site {
             match outcome {
                 Ok(()) => {}
                 Err(Refusal::Invalid(why)) => problems.push(format!("not added: {name}: {why}")),
+                // An earlier file was added, so the request has changed something.
+                Err(Refusal::Unavailable(why)) if count > problems.len() + 1 => {
+                    problems.push(format!("not added: {name}: {why}"));
+                }
                 Err(refusal) => return Err(refusal),
             }
         }
