@@ -96,8 +96,6 @@ pub(super) enum Pending {
     Traded(Offer),
     /// Steps of the problem of a level.
     Worked(String, usize, u64),
-    /// A prize, and what it is for.
-    Prize(String, u64, String),
 }
 
 impl Game {
@@ -157,10 +155,7 @@ impl Game {
                 self.explain(&who, &refused);
             }
             (pending, Ok(balance)) => self.done(pending, balance),
-            (
-                Pending::Known(who) | Pending::Mined(who, _) | Pending::Prize(who, ..),
-                Err(refused),
-            ) => {
+            (Pending::Known(who) | Pending::Mined(who, _), Err(refused)) => {
                 self.explain(&who, &refused);
             }
             (Pending::Bought(who, ..) | Pending::Paid { from: who, .. }, Err(refused)) => {
@@ -187,8 +182,7 @@ impl Game {
             | Pending::Mined(who, _)
             | Pending::Bought(who, ..)
             | Pending::Paid { from: who, .. }
-            | Pending::Worked(who, ..)
-            | Pending::Prize(who, ..) => who.clone(),
+            | Pending::Worked(who, ..) => who.clone(),
             Pending::Traded(offer) => offer.buyer.clone(),
             Pending::Reward(claim) => claim.who.clone(),
         };
@@ -211,7 +205,6 @@ impl Game {
                 self.release(&from);
             }
             Pending::Traded(offer) => self.traded(&offer),
-            Pending::Prize(who, amount, what) => self.announce_prize(&who, amount, &what),
         }
         self.update(&who);
     }

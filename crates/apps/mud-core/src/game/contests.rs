@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use stdx::Instant;
 
-use crate::game::bank::{Deal, Pending};
 use crate::game::login::span;
+use crate::game::working::Kind;
 use crate::game::{Game, Wake};
 use crate::paint::{bad, coins, good, person, title};
 use crate::records::Audience;
@@ -37,8 +37,15 @@ impl Game {
         let left = round
             .turns_at
             .map_or(Duration::ZERO, |due| due.since(self.now));
+        // The world file may have shortened it.
+        let contest = &self.world.contests[at];
+        let minutes = match round.is_running {
+            true => contest.minutes,
+            false => contest.every_minutes - contest.minutes,
+        };
+        let is_running = round.is_running;
         self.rounds[at] = round;
-        self.wake_after(left, Wake::Contest(at));
+        self.turn_after(at, left.min(Duration::from_secs(60 * minutes)), is_running);
     }
 
     pub(super) fn plan_contest(&mut self, at: usize) {
@@ -80,8 +87,9 @@ impl Game {
         let round = core::mem::take(&mut self.rounds[at]);
         let winners: Vec<String> = match kind {
             ContestKind::Race => {
-                let best = round.scores.iter().max_by_key(|(_, score)| **score);
-                best.map(|(who, _)| who.clone()).into_iter().collect()
+                let best = round.scores.values().copied().max();
+                let tied = round.scores.into_iter().filter(|it| Some(it.1) == best);
+                tied.map(|(who, _)| who).collect()
             }
             ContestKind::Fight if round.left == 0 => round.scores.into_keys().collect(),
             ContestKind::Fight => Vec::new(),
@@ -101,11 +109,11 @@ impl Game {
         };
         self.deliver("", &Audience::All, &text);
         for who in winners {
-            if kind == ContestKind::Fight && self.stop_work(&who) {
+            if self.work_of(&who) == Some(Kind::Fight(at)) && self.stop_work(&who) {
                 self.tell(&who, "You lean back.");
             }
-            let deal = Deal::Earn(who.clone(), prize);
-            self.ask(Pending::Prize(who, prize, name.clone()), deal, Vec::new());
+            let id = format!("contest/{}/{at}", self.region);
+            self.reward(&who, (&id, self.now_ms()), prize, &name);
         }
         self.plan_contest(at);
     }

@@ -15,6 +15,7 @@ use crate::game::working::Kind;
 use crate::game::{Game, Session, SessionId, Shown};
 use crate::paint::bad;
 use crate::records::{decode, encode, key};
+use crate::world::ContestKind;
 
 /// The region's state for the next run.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -133,10 +134,12 @@ impl Game {
             person.typed = errand.typed;
             person.resumes_dialog = errand.resumes_dialog;
             match errand.work.filter(|_| person.is_here(&self.region)) {
-                Some(Kind::Fight(at)) if self.rest_has_fight(at) => {
-                    self.begin_work(&who, Kind::Fight(at));
+                Some(Kind::Fight(_)) => {
+                    if let Some(at) = self.saved_fight_in(&self.room_of(&who)) {
+                        self.begin_work(&who, Kind::Fight(at));
+                    }
                 }
-                Some(Kind::Fight(_)) | None => {}
+                None => {}
                 Some(Kind::Read) => {
                     self.begin_work(&who, Kind::Read);
                     self.ask_problem(&who, 0);
@@ -165,12 +168,13 @@ impl Game {
         self.stages = rest.stages;
     }
 
-    /// Whether a fight was running when the last run ended.
-    fn rest_has_fight(&self, at: usize) -> bool {
-        let contest = self.world.contests.get(at);
-        let rounds = self.rest.as_ref().map(|rest| &rest.rounds);
-        let round = contest.and_then(|contest| rounds?.get(&contest.name));
-        round.is_some_and(Round::is_running)
+    /// The fight that was running in a room when the last run ended. Its index may have changed.
+    fn saved_fight_in(&self, room: &str) -> Option<usize> {
+        let rounds = &self.rest.as_ref()?.rounds;
+        self.world.contests.iter().position(|it| {
+            let is_running = rounds.get(&it.name).is_some_and(Round::is_running);
+            is_running && it.kind == ContestKind::Fight && it.room == room
+        })
     }
 
     /// Resumes a connection that outlived the last run, without a greeting. `who` is its last

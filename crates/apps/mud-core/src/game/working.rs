@@ -95,7 +95,7 @@ impl Game {
         }
     }
 
-    fn work_of(&self, who: &str) -> Option<Kind> {
+    pub(super) fn work_of(&self, who: &str) -> Option<Kind> {
         self.people
             .get(who)
             .and_then(|it| it.work)
