@@ -1,16 +1,19 @@
 //! Reconciles stored state with a world file that has changed since the last run.
 
+use std::collections::BTreeSet;
+
 use crate::game::Game;
 use crate::records::decode;
-use crate::world::{Place, Room};
+use crate::world::{Place, Room, Thing};
 
 impl Game {
     /// Moves players and things out of rooms that no longer exist, and updates the exits of rooms
     /// that builders have edited.
     pub(super) fn reconcile(&mut self) {
+        self.follow_file();
         let keys = self.edits.values().flat_map(|edit| &edit.keys);
         let edited = keys.filter_map(|(key, ..)| key.strip_prefix("room/"));
-        let edited: std::collections::BTreeSet<String> = edited.map(str::to_owned).collect();
+        let edited: BTreeSet<String> = edited.map(str::to_owned).collect();
         for id in edited {
             if let Some(room) = self.rooms.get(&id).cloned() {
                 let room = self.with_file_exits(&id, room);
@@ -27,6 +30,44 @@ impl Game {
         }
         for room in occupied {
             self.evacuate(&room);
+        }
+    }
+
+    /// A thing is stored whole when it moves, and a room when an edit is undone. Only a builder's
+    /// edit that still stands takes precedence over the file.
+    fn follow_file(&mut self) {
+        let keys = |undone: bool| -> BTreeSet<String> {
+            let edits = self.edits.values().filter(|edit| edit.undone == undone);
+            edits
+                .flat_map(|edit| &edit.keys)
+                .map(|it| it.0.clone())
+                .collect()
+        };
+        let (undone, standing) = (keys(true), keys(false));
+        let mut rooms = self.world.rooms();
+        for id in undone
+            .difference(&standing)
+            .filter_map(|key| key.strip_prefix("room/"))
+        {
+            match rooms.remove(id) {
+                Some(_) => self.set_room(id, None),
+                None => drop(self.rooms.remove(id)),
+            }
+        }
+        let unedited = self
+            .things
+            .iter()
+            .filter(|(id, _)| !standing.contains(&format!("thing/{id}")));
+        let current = unedited.filter_map(|(id, stored)| {
+            let thing = Thing {
+                place: stored.place.clone(),
+                respawn_ms: stored.respawn_ms,
+                ..self.world.thing(id)?.spawn()
+            };
+            (thing != *stored).then(|| (id.clone(), thing))
+        });
+        for (id, thing) in current.collect::<Vec<_>>() {
+            self.things.insert(&id, thing);
         }
     }
 

@@ -199,6 +199,22 @@ fn edited_rooms_gain_the_exits_of_a_newer_file_unless_they_were_unlinked() {
     );
 }
 
+#[test]
+fn a_newer_file_changes_moved_things_and_rooms_whose_edits_were_undone() {
+    let mut stage = ann_in(INN);
+    play(
+        &mut stage,
+        "ann",
+        "get hat;describe Oops;undo;door;describe Mine;s",
+    );
+    let newer = INN.replace(r#""a hat", text = """#, r#""a hat", text = "Felt.""#);
+    stage.world = World::parse(&newer.replace("Two\n", "Three\n")).unwrap();
+    stage.hand_over(0, true);
+    expect(&mut stage, "ann", "look hat", "Felt.");
+    expect(&mut stage, "ann", "look", "Three");
+    expect(&mut stage, "ann", "door", "Mine");
+}
+
 /// Walks the shortest way to a room.
 fn walk(stage: &mut Stage, world: &toml::Table, to: &str) {
     let from = stage.regions[0].game.place_of("ann").unwrap().to_owned();
