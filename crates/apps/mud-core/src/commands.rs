@@ -494,7 +494,10 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 pub(crate) fn find(word: &str, may: impl Fn(&Command) -> bool) -> Option<&'static Command> {
     let word = word.to_lowercase();
     let exact = |command: &&Command| command.names.contains(&word.as_str());
-    let begins = |command: &&Command| command.names[0].starts_with(&word);
+    let begins = |command: &&Command| {
+        // A restart affects every player, so it has no abbreviation.
+        command.names[0] != "restart" && command.names[0].starts_with(&word)
+    };
     let mut all = COMMANDS.iter().filter(|command| may(command));
     all.clone().find(exact).or_else(|| all.find(begins))
 }
