@@ -151,13 +151,13 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let mut restart = signal(SignalKind::user_defined2()).context("cannot watch for signals")?;
     let (as_game, world, http) = (args.as_game, args.world.clone(), args.http.clone());
-    let accounts_tls_dir = args.accounts_tls_dir.clone();
+    let (accounts_tls_dir, geo_tls_dir) = (args.accounts_tls_dir.clone(), args.geo_tls_dir.clone());
     let options = options(args).await?;
     if as_game {
         return play(options).await;
     }
     let http = http.bind(tls_reach(&options), options.tls.clone())?;
-    let home = Home::Program(game(world, accounts_tls_dir)?);
+    let home = Home::Program(game(world, accounts_tls_dir, geo_tls_dir)?);
     let data_dir = options.data_dir.clone().unwrap_or_default();
     let advertised = options.geo_advertise.clone();
     let server = match Server::start(options, home).await {
@@ -251,12 +251,17 @@ async fn options(args: ServeArgs) -> Result<Options> {
 }
 
 /// Builds the child's command: the binary then on disk, with the same settings.
-fn game(world: Option<PathBuf>, accounts_tls_dir: Option<PathBuf>) -> Result<mud::MakeCommand> {
+fn game(
+    world: Option<PathBuf>,
+    accounts_tls_dir: Option<PathBuf>,
+    geo_tls_dir: Option<PathBuf>,
+) -> Result<mud::MakeCommand> {
     // Resolved now: once the file is replaced, the running binary's path changes.
     let program = env::current_exe().context("cannot find the running binary")?;
     let words = &cli_base::settings::words()?[1..];
     Ok(Box::new(move || {
-        check(&program, world.as_deref()).map_err(|error| format!("{error:#}"))?;
+        check(&program, world.as_deref(), geo_tls_dir.as_deref())
+            .map_err(|error| format!("{error:#}"))?;
         let mut command = Command::new(&program);
         command.args(words).arg("--as-game");
         // The store's client reads this variable. The child has no listeners that would.
@@ -268,9 +273,20 @@ fn game(world: Option<PathBuf>, accounts_tls_dir: Option<PathBuf>) -> Result<mud
 }
 
 /// Checks that a new child could start, before the running one is stopped.
-fn check(program: &Path, world: Option<&Path>) -> Result<()> {
+fn check(program: &Path, world: Option<&Path>, geo_tls_dir: Option<&Path>) -> Result<()> {
     let found = program.metadata();
     found.with_context(|| format!("cannot find {}", program.display()))?;
+    let ran = Command::new(program).arg("--version").output();
+    let ran = ran.with_context(|| format!("cannot run {}", program.display()))?;
+    ensure!(
+        ran.status.success(),
+        "cannot run {}: {}",
+        program.display(),
+        ran.status
+    );
+    geo_tls_dir
+        .map(|dir| Tls::open_server(dir, Demand::Always))
+        .transpose()?;
     world.map(super::read_world).transpose()?;
     Ok(())
 }
@@ -289,6 +305,9 @@ async fn play(options: Options) -> Result<ExitCode> {
         let hint = "pass --accounts-tls-dir with a directory that holds the cluster's ca.crt";
         let error = Hint::new(format!("the account database at {node} requires TLS"), hint);
         return Err(error).context("cannot start the game");
+    }
+    if let Err(error @ StartError::Read(_)) = played {
+        return Err(error).context("the game has stopped without saving its last changes");
     }
     played.map_err(start_error)?;
     Ok(ExitCode::SUCCESS)

@@ -6,6 +6,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use geo::actors::{Event, Refusal};
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout_at};
 
 use crate::accounts::Accounts;
 use crate::link::{Arrival, Call, Inbox, News, Outbox, PAUSE_NOTICE};
-use crate::store::WorldStore;
+use crate::store::{CANNOT_SAVE, WorldStore};
 
 /// Capacity of the input queue. A full queue applies backpressure to the listeners.
 const INPUTS_MAX: usize = 1 << 14;
@@ -29,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Players are told of a pause after this many refusals.
 const REFUSALS_BEFORE_NOTICE: u32 = 5;
 const PAUSED: &str = "The game is paused, because the server cannot save it. Stay connected: \
-                      nothing is lost.";
+                      it will continue where it stopped.";
 
 /// Time to wait for requests in flight at shutdown.
 const LAST_ANSWERS: Duration = Duration::from_secs(5);
@@ -55,6 +56,8 @@ pub(crate) struct EventLoop {
     /// Client addresses.
     sources: BTreeMap<SessionId, Arc<str>>,
     now: Instant,
+    /// A stop request is queued.
+    is_stopping: Arc<AtomicBool>,
     /// The link reader, and requests in flight.
     tasks: JoinSet<()>,
 }
@@ -75,7 +78,8 @@ impl EventLoop {
         game.open(now);
         let (answers, inputs) = mpsc::channel(INPUTS_MAX);
         let mut tasks = JoinSet::new();
-        tasks.spawn(read(inbox, answers.clone()));
+        let is_stopping = Arc::default();
+        tasks.spawn(read(inbox, answers.clone(), Arc::clone(&is_stopping)));
         Ok(Self {
             game,
             store,
@@ -86,6 +90,7 @@ impl EventLoop {
             outbox,
             sources: BTreeMap::new(),
             now,
+            is_stopping,
             tasks,
         })
     }
@@ -134,6 +139,12 @@ impl EventLoop {
             for input in batch.drain(..) {
                 if let Input::Call(Call::Rest(text)) = input {
                     return self.rest(text).await;
+                }
+                if matches!(&input, Input::Banked(_, Err(Refused::Later(why))) if why == CANNOT_SAVE)
+                {
+                    // Pause as for any other write. Nothing reads this key.
+                    self.keep(&[(format!("{}probe", mud_core::PREFIX), None)])
+                        .await?;
                 }
                 self.take(input);
             }
@@ -216,10 +227,14 @@ impl EventLoop {
     }
 
     /// Retries until the writes are durable: no output that depends on them may be sent before.
+    /// A stop request ends a pause with an error.
     async fn keep(&mut self, writes: &[Write]) -> Result<(), Refusal> {
         let mut refusals = 0_u32;
         while let Err(refusal) = self.store.keep(writes).await {
-            if matches!(refusal, Refusal::Gone) {
+            let is_paused = refusals >= REFUSALS_BEFORE_NOTICE;
+            if matches!(refusal, Refusal::Gone)
+                || is_paused && self.is_stopping.load(Ordering::Relaxed)
+            {
                 return Err(refusal);
             }
             refusals = refusals.saturating_add(1);
@@ -297,7 +312,7 @@ impl EventLoop {
 }
 
 /// Reads messages from the parent. The end of the link stops the game.
-async fn read(mut inbox: Inbox, inputs: mpsc::Sender<Input>) {
+async fn read(mut inbox: Inbox, inputs: mpsc::Sender<Input>, is_stopping: Arc<AtomicBool>) {
     loop {
         let call = match inbox.next().await {
             Ok(Some(call)) => call,
@@ -308,6 +323,7 @@ async fn read(mut inbox: Inbox, inputs: mpsc::Sender<Input>) {
             }
         };
         let is_last = matches!(call, Call::Rest(_));
+        is_stopping.store(is_last, Ordering::Relaxed);
         if inputs.send(Input::Call(call)).await.is_err() || is_last {
             return;
         }

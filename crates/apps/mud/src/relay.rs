@@ -12,7 +12,8 @@ use mud_core::{SessionId, Shown};
 use parking_lot::Mutex;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
 
 use crate::link::{Arrival, Call, Inbox, News, Outbox, PAUSE_NOTICE, ends};
 
@@ -126,9 +127,15 @@ enum Order {
 #[derive(Debug)]
 pub(crate) struct RelayControl {
     orders: mpsc::Sender<Order>,
+    is_paused: Arc<AtomicBool>,
 }
 
 impl RelayControl {
+    /// See [`RelayHandle::is_paused`].
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
+    }
+
     pub(crate) async fn meet(&self, stream: UnixStream) -> Signals {
         let (ready, is_ready) = oneshot::channel();
         let (restart, restarts) = mpsc::channel(1);
@@ -269,6 +276,15 @@ pub(crate) struct Relay {
 /// A game instance's socket, and the channels for its readiness and restart requests.
 type Attachment = (UnixStream, oneshot::Sender<String>, mpsc::Sender<SessionId>);
 
+/// An attached game instance.
+struct Instance {
+    outbox: Outbox,
+    /// The task that distributes its output.
+    hearing: JoinHandle<()>,
+    /// Closed if it exits before it is ready.
+    ready: oneshot::Receiver<()>,
+}
+
 impl Relay {
     pub(crate) fn new() -> (Self, RelayHandle, RelayControl) {
         let (sender, inputs) = mpsc::channel(INPUTS_MAX);
@@ -287,15 +303,21 @@ impl Relay {
             held: VecDeque::new(),
             next: None,
         };
-        (relay, handle, RelayControl { orders: control })
+        let control = RelayControl {
+            orders: control,
+            is_paused: Arc::clone(&handle.is_paused),
+        };
+        (relay, handle, control)
     }
 
     /// Runs until the supervisor's handle is dropped.
     pub(crate) async fn run(mut self) {
-        while let Some((stream, ready, restart)) = self.wait().await {
-            let (inbox, outbox) = ends(stream);
-            let news = hear(inbox, Arc::clone(&self.table), ready, restart);
-            let mut hearing = tokio::spawn(news);
+        while let Some(Instance {
+            outbox,
+            mut hearing,
+            ..
+        }) = self.wait().await
+        {
             let rested = tokio::select! {
                 rested = self.hand_on(outbox) => rested,
                 _ = &mut hearing => false,
@@ -312,17 +334,33 @@ impl Relay {
         }
     }
 
-    /// Queues input until a game instance attaches.
-    async fn wait(&mut self) -> Option<Attachment> {
-        if let Some(next) = self.next.take() {
-            return Some(next);
+    fn attach(&self, (stream, address, restart): Attachment) -> Instance {
+        let ((inbox, outbox), (is_ready, ready)) = (ends(stream), oneshot::channel());
+        let news = hear(inbox, Arc::clone(&self.table), (is_ready, address), restart);
+        Instance {
+            outbox,
+            hearing: tokio::spawn(news),
+            ready,
         }
-        let mut is_said = false;
+    }
+
+    /// Queues input until a game instance is ready. One that fails to start would lose it.
+    async fn wait(&mut self) -> Option<Instance> {
+        let mut starting = self.next.take().map(|next| self.attach(next));
+        let (notice_at, mut is_said) = (Instant::now() + RESTART_NOTICE_DELAY, false);
         loop {
             tokio::select! {
+                // The supervisor may ask a ready instance to stop at once.
+                biased;
+                Some(ready) = async { Some((&mut starting.as_mut()?.ready).await) } => {
+                    if ready.is_ok() {
+                        return starting;
+                    }
+                    starting = None;
+                }
                 order = self.orders.recv() => match order {
                     Some(Order::Meet(stream, ready, restart)) => {
-                        return Some((stream, ready, restart));
+                        starting = Some(self.attach((stream, ready, restart)));
                     }
                     Some(Order::Rest(_)) => {}
                     Some(Order::Tell(id, text)) => self.tell(id, text),
@@ -335,7 +373,7 @@ impl Relay {
                     let call = input.and_then(|input| self.note(input));
                     self.held.extend(call.filter(|call| matches!(call, Call::Line(..))));
                 }
-                () = sleep(RESTART_NOTICE_DELAY), if !is_said => {
+                () = sleep_until(notice_at), if !is_said => {
                     is_said = true;
                     let text = "The game is restarting. Stay connected: it will be back in a moment.";
                     self.table.lock().say_to_all(text);
@@ -454,7 +492,7 @@ async fn next_batch(
 async fn hear(
     mut inbox: Inbox,
     table: Arc<Mutex<Connections>>,
-    ready: oneshot::Sender<String>,
+    ready: (oneshot::Sender<()>, oneshot::Sender<String>),
     restart: mpsc::Sender<SessionId>,
 ) {
     let mut ready = Some(ready);
@@ -469,9 +507,9 @@ async fn hear(
             }
             Ok(Some(News::Show(id, turn))) => table.lock().show(id, turn),
             Ok(Some(News::Ready(address))) => {
-                if let Some(ready) = ready.take() {
-                    // The supervisor may have given up.
-                    let _gone = ready.send(address).is_err();
+                if let Some((relay, supervisor)) = ready.take() {
+                    // They may have given up.
+                    let _gone = (relay.send(()), supervisor.send(address));
                 }
             }
             Ok(Some(News::Restart(by))) => {

@@ -9,6 +9,9 @@ use tokio::sync::mpsc;
 /// Capacity of the change feed. On overflow, all records are read again.
 const EVENTS_MAX: usize = 1 << 18;
 
+/// The reason for a deal that the disk refused.
+pub(crate) const CANNOT_SAVE: &str = "the server cannot save";
+
 #[derive(Clone, Debug)]
 pub(crate) struct WorldStore {
     local: Local,
@@ -63,6 +66,8 @@ impl WorldStore {
             Err(Refusal::Account(geo::AccountError::Elsewhere(coins))) => {
                 Err(Refused::Elsewhere(coins))
             }
+            // The error names paths, which players are not told.
+            Err(Refusal::Disk(_)) => Err(Refused::Later(CANNOT_SAVE.to_owned())),
             Err(refusal) => Err(Refused::Later(refusal.to_string())),
         }
     }

@@ -56,8 +56,8 @@ pub enum StartError {
     /// The world store cannot be opened.
     #[error("cannot open the world store")]
     World(#[from] geo::StartError),
-    /// The world can't be read.
-    #[error("cannot read the world store")]
+    /// The world can't be read or saved.
+    #[error("cannot use the world store")]
     Read(#[from] Refusal),
     /// The account store cannot be opened.
     #[error("cannot open the account store")]
@@ -243,6 +243,9 @@ impl Supervisor {
 
     /// Checks that a new instance could start.
     fn may_restart(&self) -> Result<(), String> {
+        if self.control.is_paused() {
+            return Err("the game is paused, and cannot save its state".to_owned());
+        }
         match &self.home {
             Home::Here => Ok(()),
             Home::Program(make) => make().map(drop),

@@ -144,6 +144,11 @@ fn a_full_disk_pauses_the_game_and_players_and_probes_are_told() {
     ann.say("west", "The game is paused");
     assert_eq!(fetch(port + 2, "/readyz").0, 503);
     Player::start(&[&game.web]).hear("The game is paused");
+    game.process.signal(Signal::USR2);
+    let log = || std::fs::read_to_string(dir.path().join("log")).unwrap();
+    wait_until("a restart is refused", || {
+        log().contains("restart cancelled")
+    });
     disk.free();
     ann.hear("The game continues");
     ann.hear("The Bridge");
