@@ -2,8 +2,10 @@
 
 use core::time::Duration;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use cli_base::{note, say};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::sync::mpsc::{self, error::SendError};
@@ -18,21 +20,22 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// The server ignores this while the player is at work.
 const QUIT_IF_IDLE: &str = "quit idle";
 
-/// Returns false if the session ended between a password prompt and a successful sign-in.
+/// Returns false if something was typed, but the session ended without a sign-in.
 pub(super) async fn play(
     typed: mpsc::Sender<String>,
     mut news: mpsc::Receiver<News>,
 ) -> Result<bool> {
     let (end, mut ended) = mpsc::channel::<()>(1);
-    let lines = typed.clone();
+    let has_typed = Arc::new(AtomicBool::new(false));
+    let (lines, flag) = (typed.clone(), Arc::clone(&has_typed));
     std::thread::Builder::new()
         .name("lines".to_owned())
-        .spawn(move || read(&lines, end))?;
+        .spawn(move || read(&lines, &flag, end))?;
     let mut terminal = Terminal::default();
     // The idle deadline, set at the end of input.
     let mut silent_at = None;
     let (mut is_playing, mut was_late) = (false, false);
-    let (mut was_asked, mut has_played) = (false, false);
+    let mut has_played = false;
     loop {
         let due = silent_at.unwrap_or_else(|| Instant::now() + SILENCE);
         let heard = tokio::select! {
@@ -49,6 +52,7 @@ pub(super) async fn play(
                     false => core::mem::replace(&mut was_late, true),
                 };
                 if is_over {
+                    ensure!(is_playing || !has_played, "the connection was lost before the end");
                     break;
                 }
                 silent_at = Some(Instant::now() + SILENCE);
@@ -63,10 +67,7 @@ pub(super) async fn play(
                 say!("{text}");
             }
             Some(News::Prompt(prompt)) if prompt != "> " => say!("{}", prompt.trim_end()),
-            Some(News::Secret(on)) => {
-                was_asked |= on;
-                terminal.hide(on)?;
-            }
+            Some(News::Secret(on)) => terminal.hide(on)?,
             Some(News::Vitals(_)) => (is_playing, has_played) = (true, true),
             Some(News::Connected(false)) => {
                 is_playing = false;
@@ -77,7 +78,7 @@ pub(super) async fn play(
         }
         io::stdout().flush()?;
     }
-    Ok(has_played || !was_asked)
+    Ok(has_played || !has_typed.load(Ordering::Relaxed))
 }
 
 async fn ask_to_leave(typed: &mpsc::Sender<String>) -> Result<(), SendError<String>> {
@@ -87,8 +88,9 @@ async fn ask_to_leave(typed: &mpsc::Sender<String>) -> Result<(), SendError<Stri
 }
 
 /// Forwards standard input. Dropping `_end` signals its end.
-fn read(typed: &mpsc::Sender<String>, _end: mpsc::Sender<()>) {
+fn read(typed: &mpsc::Sender<String>, has_typed: &AtomicBool, _end: mpsc::Sender<()>) {
     for line in crate::input_lines() {
+        has_typed.store(true, Ordering::Relaxed);
         if typed.blocking_send(line).is_err() {
             return;
         }
