@@ -142,11 +142,23 @@ pub fn encoded_len(message: &Message) -> usize {
 /// [`DecodeError`] for everything that isn't a well-formed message.
 // spec: LSP-2.2 LSP-2.3 LSP-2.5
 pub fn decode(datagram: &[u8]) -> Result<Message, DecodeError> {
+    // Implementations from before 2021 may lack the last step, the complement.
+    decode_if(datagram, |found, expected| {
+        found == expected || found == !expected
+    })
+}
+
+/// The same with the standard checksum only. A second valid checksum would let some corruptions of
+/// a single byte pass.
+pub(crate) fn decode_standard(datagram: &[u8]) -> Result<Message, DecodeError> {
+    decode_if(datagram, |found, expected| found == expected)
+}
+
+fn decode_if(datagram: &[u8], fits: fn(u16, u16) -> bool) -> Result<Message, DecodeError> {
     let (message, found) = decode_unchecked(datagram)?;
     if let (Message::Data { id, seq, payload }, Some(found)) = (&message, found) {
         let expected = checksum(*id, *seq, payload);
-        // Implementations from before 2021 may lack the last step, the complement.
-        if found != expected && found != !expected {
+        if !fits(found, expected) {
             return Err(DecodeError::Checksum { found, expected });
         }
     }

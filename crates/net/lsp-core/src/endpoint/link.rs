@@ -36,7 +36,7 @@ impl Link {
                 return dialect.decode(datagram);
             }
         }
-        wire::decode(datagram)
+        wire::decode_standard(datagram)
     }
 
     pub(super) fn on_timeout(&mut self, now: Instant) {

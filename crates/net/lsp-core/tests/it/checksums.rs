@@ -116,9 +116,8 @@ fn the_checksum_of_an_old_server_is_found_by_retransmitting() {
 // spec: LSP-2.5 LSP-2.6
 #[test]
 fn corrupt_data_and_old_checksums_on_a_numbered_connection_are_dropped() {
-    let truncated = FINISHES[2];
-    for (isn, error) in [(0, 1), (7, 0)] {
-        let (mut peer, handle) = Peer::client(truncated, isn);
+    for (variant, isn, error) in [(2, 0, 1), (2, 7, 0), (1, 7, 0)] {
+        let (mut peer, handle) = Peer::client(FINISHES[variant], isn);
         peer.send_data(isn + 1, LONG, peer.checksum(isn + 1, LONG) ^ (error << 12));
         assert_eq!(peer.ours.read(handle), Ok(None));
         assert_eq!(peer.ours.stats().corrupt, 1);
