@@ -224,10 +224,21 @@ impl Coordinator for Service {
         request: Request<LogsRequest>,
     ) -> Result<Response<Self::LogsStream>, Status> {
         let statuses = Self::watch(self, request.into_inner().job).await?;
-        let (job, output) = {
-            let summary = &statuses.borrow().summary;
-            (summary.id.clone(), summary.output.clone())
-        };
+        let own = statuses.borrow().summary.clone();
+        let (reply, answer) = oneshot::channel();
+        let all = self.ask(Input::List(reply), answer).await?;
+        let (job, output) = (own.id, own.output);
+        // An output keeps the history of its latest job only.
+        let mut sharing = all.iter().filter(|it| it.output == output);
+        if let Some(later) = sharing.find(|it| it.submitted_ms > own.submitted_ms) {
+            let what = format!(
+                "job {} has reused the output {output} of job {job}",
+                later.id
+            );
+            return Err(status_of(
+                &Error::new(what).hint("an output keeps only its latest history"),
+            ));
+        }
         let scratch = self.scratch.join(job);
         let (sender, receiver) = mpsc::channel(limits::CHUNKS_MAX);
         tokio::task::spawn_blocking(move || {
