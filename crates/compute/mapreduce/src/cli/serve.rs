@@ -135,9 +135,9 @@ pub(crate) async fn coordinator(
     let port = bind_http(args.http_listen.as_deref(), &config.door)?;
     let url = port.as_ref().map(Port::url);
     let ready = |address| {
-        say!("{READY} {address}");
+        announce(&format!("{READY} {address}"));
         if let Some(url) = url {
-            say!("The console is at {url}");
+            announce(&format!("The console is at {url}"));
         }
     };
     let on_full_disk = match args.as_child {
@@ -171,7 +171,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     };
     let port = bind_http(args.http_listen.as_deref(), &config.door)?;
     if let Some(port) = &port {
-        say!("Metrics are at {}metrics", port.url());
+        announce(&format!("Metrics are at {}metrics", port.url()));
     }
     // Without the parent, no job needs the map outputs.
     worker::run_with_http(config, port, leave, parent_gone(args.as_child)).await?;
@@ -180,6 +180,25 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     } else {
         0
     }))
+}
+
+/// Prints a line, unless a stalled reader has left standard output full.
+fn announce(line: &str) {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+    let (stdout, timeout) = (
+        std::io::stdout(),
+        Timespec::try_from(Duration::from_millis(200)).ok(),
+    );
+    if poll(
+        &mut [PollFd::new(&stdout, PollFlags::OUT)],
+        timeout.as_ref(),
+    ) == Ok(0)
+    {
+        tracing::warn!("standard output is full, so this was not printed: {line}");
+    } else {
+        say!("{line}");
+    }
 }
 
 /// How many CPUs this process may use.
