@@ -10,7 +10,7 @@ use crate::view::{Staged, View, expiry_name};
 /// After writing this much, a pipeline continues in the next log record.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// Follows the writer's ID in the name of a part that `INCR` writes. Unlike a native part, which
+/// Ends the name of a part that `INCR` writes. Unlike a native part, which
 /// only its owner may write, such a part can be reclaimed by any region.
 const PART_MARK: u8 = b'r';
 
@@ -151,9 +151,17 @@ impl<'a> Keyspace<'a> {
     /// Adds to this writer's part of a counter. Returns `None` if the part would overflow.
     pub(crate) fn add(&mut self, key: &[u8], by: i64) -> Option<()> {
         let writer = self.replica.writer();
-        let id = [&writer.to_be_bytes()[..], &[PART_MARK]].concat();
-        let parts = self.view_without_values().parts(key);
-        let part = parts.iter().find(|part| part.id == id);
+        let (prefix, parts) = (writer.to_be_bytes(), self.view_without_values().parts(key));
+        let is_own = |id: &[u8]| matches!(id.strip_prefix(&prefix), Some([.., PART_MARK]));
+        let part = parts
+            .iter()
+            .rfind(|part| part.total.is_some() && is_own(part.id));
+        // A reclaimed part's name is never used again: a region that was restored from a backup can
+        // still reset the old total, which would be subtracted from the new one.
+        let id = match part {
+            Some(part) => part.id.to_vec(),
+            None => [&prefix[..], &self.now_ms().to_be_bytes(), &[PART_MARK]].concat(),
+        };
         let amount = part.and_then(CounterPart::amount);
         let reset = part.and_then(|part| part.reset);
         let base = reset.map_or(0, |reset| reset.sum);

@@ -90,6 +90,23 @@ fn reclaiming_loses_no_concurrent_write() {
 }
 
 #[test]
+fn a_late_reset_of_a_reclaimed_counter_does_not_touch_its_successor() {
+    let (mut eu, mut restored) = (Region::new(0), Region::new(1));
+    eu.run(0, "INCRBY c 100; PEXPIRE c 100");
+    heal(&mut [&mut eu, &mut restored]);
+    eu.reclaim(1_000, 500);
+    eu.reclaim(2_000, 1_500);
+    assert_eq!(eu.live_registers(), 0);
+    eu.run(3_000, "INCR c");
+    restored.run(4_000, "INCR c");
+    heal(&mut [&mut eu, &mut restored]);
+    assert_eq!(
+        [eu.run(5_000, "GET c"), restored.run(5_000, "GET c")],
+        ["2"; 2]
+    );
+}
+
+#[test]
 fn large_deletions_span_batches_and_reply_once() {
     let mut eu = Region::new(0);
     let members: Vec<String> = (0..200).map(|it| format!("{it:060000}")).collect();
