@@ -117,8 +117,10 @@ impl<'a> Keyspace<'a> {
     /// Deletes a key. The tombstone also beats earlier strings that have not arrived yet.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         self.clear_collections(key)?;
+        // Also if no expiry is known here: an earlier one would apply to the next counter or set.
+        // Before the value, as in `set`.
+        self.write(Space::Wish, expiry_name(key).into(), None);
         self.write(Space::Value, Bytes::copy_from_slice(key), None);
-        self.persist(key);
         Ok(())
     }
 

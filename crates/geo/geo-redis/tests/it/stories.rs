@@ -11,6 +11,7 @@ fn concurrent_writes_converge_as_documented() {
     for [before, at_eu, at_us, query, expected] in [
         ["PING", "SET k a", "SET k b", "GET k", "b"],
         ["PING", "SET k a", "DEL k", "GET k", "nil"],
+        ["PING", "SET k a EX 9", "DEL k; INCR k", "TTL k", "-1"],
         ["PING", "INCRBY k 5", "DECR k", "GET k", "4"],
         ["SET k 10", "INCR k", "INCR k", "GET k", "12"],
         ["INCRBY k 10", "INCR k", "DEL k", "GET k", "1"],
