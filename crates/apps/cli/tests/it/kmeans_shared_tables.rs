@@ -75,3 +75,23 @@ fn the_output_of_a_job_is_one_table() {
         "{centroids}"
     );
 }
+
+#[test]
+fn the_row_index_stays_out_when_a_partition_column_is_named() {
+    let work = Workdir::new();
+    work.write("in/year=2000/a.csv", ",x\n0,1\n1,5\n2,7\n");
+    work.succeeds(&format!("{RUN} --input in --id-column year"));
+    assert_eq!(work.read("kmeans-out/centroids.csv"), "x\n1\n6\n");
+}
+
+#[test]
+fn positions_that_contradict_names_are_refused() {
+    let work = Workdir::new();
+    work.write("in/a.csv", "id,x,y,w\n1,0,0,1\n");
+    work.write("in/b.csv", "w,x,y,id\n1,9,9,2\n");
+    let run = format!("{RUN} --input in --id-column 1 --weight-column 4");
+    work.fails(&run, "`id` in another place");
+    work.write("start.csv", "y,z\n0,0\n");
+    let run = "kmeans run -k 1 --input in --drop id,w --init start.csv";
+    work.fails(run, "`y` in another place");
+}

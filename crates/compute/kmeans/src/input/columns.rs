@@ -223,6 +223,31 @@ pub(super) fn aside(
     aside
 }
 
+/// Refuses a column that is given by its number, if this file has it elsewhere than the first one.
+pub(super) fn check_numbers(
+    first: &[String],
+    names: &[String],
+    wanted: &[String],
+) -> Result<(), String> {
+    let [first, this] = [first, names].map(|names| Columns {
+        names,
+        count: names.len(),
+    });
+    // Columns that are not found are reported by the readers.
+    let (Ok(there), Ok(here)) = (first.find_all(wanted), this.find_all(wanted)) else {
+        return Ok(());
+    };
+    for (name, used) in there.iter().map(|&at| &first.names[at]).zip(here) {
+        let is_same = names[used].eq_ignore_ascii_case(name);
+        if !name.is_empty() && !is_same && this.position(name).is_some() {
+            return Err(format!(
+                "has `{name}` in another place than the first file: give columns by name"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Whether a column can be a coordinate at all.
 pub(super) fn check_column(
     columns: &Columns<'_>,

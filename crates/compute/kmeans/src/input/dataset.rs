@@ -243,10 +243,14 @@ impl Dataset {
             dataset.add(&inputs.join(", "), segments, facts, (ids, weight))?;
             files.clear();
         }
+        let mut first_header = None;
         for found in files {
             let Some((mut segments, mut facts)) = inspect(&found, &reading)? else {
                 continue;
             };
+            let first = first_header.get_or_insert_with(|| facts.header.clone());
+            super::columns::check_numbers(first, &facts.header, &reading.drop)
+                .map_err(|what| InputError::file(&found.location, what))?;
             if let Some(columns) = dataset.reordered(&mut facts) {
                 let reading = Reading {
                     columns,

@@ -5,6 +5,7 @@
 //! go through the readers beside this one, which parse numbers without building rows.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::sync::Arc;
 
@@ -83,12 +84,11 @@ pub(crate) fn inspect(
         return Ok(None);
     }
     let names: Vec<String> = schema.names().map(str::to_owned).collect();
-    let partitions: Vec<usize> = (0..names.len())
-        .filter(|&at| is_partition(&names[at]))
-        .collect();
+    let is_aside = |&at: &usize| is_partition(&names[at]) || is_row_index(&names, at);
+    let aside: Vec<usize> = (0..names.len()).filter(is_aside).collect();
     let shapes = shapes(&schema, &splits)?;
-    let columns = choose(&names, &shapes, reading, &partitions)
-        .map_err(|what| InputError::file(&all, what))?;
+    let columns =
+        choose(&names, &shapes, reading, &aside).map_err(|what| InputError::file(&all, what))?;
     let coordinates = columns
         .iter()
         .flat_map(|&(at, length)| coordinate_names(&names[at], length));
@@ -104,13 +104,45 @@ pub(crate) fn inspect(
     };
     let segments = splits.into_iter().map(segment).collect();
     let facts = Facts {
+        notes: notes(&names, &aside, &columns, reading),
         dimension: coordinates.len(),
         names: coordinates,
         width: names.len(),
         header: names,
-        notes: Vec::new(),
     };
     Ok(Some((segments, facts)))
+}
+
+/// Whether a column is the row index of pandas or R. The table calls an unnamed one `column1`.
+fn is_row_index(names: &[String], at: usize) -> bool {
+    let is_first = at == 0 && names.get(1).is_some_and(|next| next != "column2");
+    is_first && matches!(&*names[0], "column1" | "Unnamed: 0")
+        || names[at].starts_with("__index_level_")
+}
+
+/// Names the columns that were left out unasked, and those that may be one column.
+fn notes(
+    names: &[String],
+    aside: &[usize],
+    chosen: &[(usize, usize)],
+    reading: &Reading,
+) -> Vec<String> {
+    let takes_all = reading.columns.is_empty() && reading.like.is_empty();
+    let left_out = aside.iter().map(|&at| &names[at]);
+    let left_out = left_out.filter(|name| takes_all && !reading.drop.contains(name));
+    let note = |name| format!("has `{name}` as a partition column or row index, which is left out");
+    let mut notes: Vec<String> = left_out.map(note).collect();
+    let mut folded = BTreeMap::<String, usize>::new();
+    for name in names {
+        *folded.entry(name.to_lowercase()).or_default() += 1;
+    }
+    let mut taken = chosen.iter().map(|&(at, _)| &names[at]);
+    if let Some(name) = taken.find(|name| folded[&name.to_lowercase()] > 1) {
+        notes.push(format!(
+            "has columns that differ from `{name}` only in case; they are not merged"
+        ));
+    }
+    notes
 }
 
 /// Whether a file is JSON Lines by its name, or is named `.json` and starts with an object.
@@ -183,12 +215,12 @@ fn shapes(schema: &Schema, splits: &[Split]) -> Result<Vec<Result<usize, String>
         .collect())
 }
 
-/// The coordinate columns. Partition columns are left out unless they are asked for.
+/// The coordinate columns. Those in `aside` are left out unless they are asked for.
 fn choose(
     names: &[String],
     shapes: &[Result<usize, String>],
     reading: &Reading,
-    partitions: &[usize],
+    aside: &[usize],
 ) -> Result<Vec<(usize, usize)>, String> {
     let lengths: Vec<usize> = shapes
         .iter()
@@ -212,7 +244,7 @@ fn choose(
         )),
     };
     columns
-        .choose(&reading, partitions)?
+        .choose(&reading, aside)?
         .into_iter()
         .map(column)
         .collect()

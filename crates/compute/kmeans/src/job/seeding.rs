@@ -45,6 +45,17 @@ impl<C: Cluster> Job<'_, C> {
             values = rows
                 .flat_map(|row| places.iter().map(|&at| row[at]))
                 .collect();
+        } else {
+            // Columns are then matched by position, which must not contradict a name.
+            let mut wanted = self.dataset.names().iter().enumerate();
+            if let Some((_, name)) =
+                wanted.find(|(at, name)| columns.position(name).is_some_and(|it| it != *at))
+            {
+                let what = format!(
+                    "has `{name}` in another place than the input, and lacks other names of it: rename its columns"
+                );
+                return Err(crate::input::InputError::file(&path.to_string_lossy(), what).into());
+            }
         }
         Ok(self.dataset.transform().encode(&values))
     }
