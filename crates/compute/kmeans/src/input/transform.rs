@@ -285,7 +285,9 @@ impl Statistics {
             Scaling::Standard => self.deviation(rows),
             Scaling::MinMax => self.range.map_or(0.0, |(low, high)| high - low),
         };
-        if spread.is_normal() {
+        // Values such as 0.3 and 0.1 + 0.2 differ only by rounding.
+        let noise = 4.0 * f64::EPSILON * self.mean.abs();
+        if spread.is_normal() && self.range.is_none_or(|(low, high)| high - low > noise) {
             1.0 / spread
         } else {
             1.0
