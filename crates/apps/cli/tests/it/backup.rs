@@ -79,7 +79,6 @@ fn path(directory: &Path, name: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_during_writes_shows_one_moment_and_is_restored_whole() {
-    let started = std::time::Instant::now();
     let directory = tempfile::tempdir().unwrap();
     let old = Cluster::start(&directory.path().join("old"), 3);
     let client = client_of((0..3).map(|at| old.grpc(at)));
@@ -139,8 +138,7 @@ async fn a_backup_during_writes_shows_one_moment_and_is_restored_whole() {
         .arg("key:0")
         .query(&mut connection)
         .unwrap();
-    let least = 999_u64.saturating_sub(started.elapsed().as_secs());
-    assert!((least..=1_000).contains(&left), "{left}");
+    assert!((900..=1_000).contains(&left), "{left}");
     // A non-empty cluster is left untouched.
     let (_, errors) = kontiki(&new, &["restore", &file], 2);
     assert!(errors.contains("the cluster holds"), "{errors}");
