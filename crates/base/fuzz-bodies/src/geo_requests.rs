@@ -79,7 +79,7 @@ impl Region {
 
     fn ask(&mut self, request: &Request<'_>) {
         let mut pipeline = Pipeline::default();
-        let route = self.session.route(request, true, &mut pipeline);
+        let route = self.session.route(request, &mut pipeline);
         while pipeline.waiting() > 0 {
             self.batch(|keys| pipeline.run(keys));
             pipeline.commit();

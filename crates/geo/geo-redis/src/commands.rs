@@ -24,7 +24,7 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 const ADMINISTRATION: &str = "kontiki.admin";
 
 const CONDITION: &str = "two regions could both find the condition true";
-const TRANSACTION: &str = "a transaction cannot exclude writes in other regions";
+pub(crate) const TRANSACTION: &str = "a transaction cannot exclude writes in other regions";
 const CLAIM: &str = "two regions could both take the same value";
 const REWRITE: &str = "concurrent changes in two regions would overwrite each other";
 

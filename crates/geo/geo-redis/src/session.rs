@@ -5,7 +5,9 @@ use std::sync::Arc;
 use geo_core::KEY_BYTES_MAX;
 use resp::{Encoder, Protocol, Request, parse_i64};
 
-use crate::commands::{Command, Kind, NOT_AN_INTEGER, SYNTAX, is, quoted, refusal, wrong_arity};
+use crate::commands::{
+    Command, Kind, NOT_AN_INTEGER, SYNTAX, TRANSACTION, is, quoted, refusal, wrong_arity,
+};
 use crate::introspection::{self, REDIS_VERSION};
 use crate::pipeline::Pipeline;
 use crate::users::{Account, DEFAULT_USER, Login, Proof, Users};
@@ -30,8 +32,8 @@ pub struct Session {
     initial: Login,
     login: Login,
     account: Option<Arc<Account>>,
-    /// A `MULTI` was refused, and the client has sent its transaction without waiting.
-    is_discarding: bool,
+    /// Between a `MULTI` and its `EXEC` or `DISCARD`.
+    is_in_transaction: bool,
     /// The options of a `HELLO` that waits for its password to be verified.
     hello: Option<(Protocol, Option<String>)>,
 }
@@ -79,7 +81,7 @@ impl Session {
             users,
             initial: login.clone(),
             login,
-            is_discarding: false,
+            is_in_transaction: false,
             hello: None,
         }
     }
@@ -119,21 +121,17 @@ impl Session {
         }
     }
 
-    /// Authorizes a request that has at least one word. `has_more`: more input follows already.
-    pub fn route(
-        &mut self,
-        request: &Request<'_>,
-        has_more: bool,
-        pipeline: &mut Pipeline,
-    ) -> Route {
+    /// Authorizes a request that has at least one word.
+    pub fn route(&mut self, request: &Request<'_>, pipeline: &mut Pipeline) -> Route {
         let command = match Command::of(request) {
             Ok(command) => command,
             Err(error) => return Route::Error(error),
         };
         let spec = command.spec();
+        if self.is_in_transaction || spec.name == "multi" && self.is_authenticated() {
+            return self.refuse_transaction(command);
+        }
         if let Err(error) = self.check(command, request) {
-            self.is_discarding |= spec.name == "multi" && has_more;
-            self.is_discarding &= !matches!(spec.name, "exec" | "discard");
             return Route::Error(error);
         }
         if let Kind::Local | Kind::Container = spec.kind {
@@ -145,6 +143,21 @@ impl Session {
         }
         pipeline.push(command, request);
         Route::Queued
+    }
+
+    /// Fails a transaction as Redis does if it cannot queue a command. If `MULTI` itself failed,
+    /// the commands of a client that has not waited for its reply would run one by one.
+    fn refuse_transaction(&mut self, command: Command) -> Route {
+        let error = refusal("MULTI", TRANSACTION);
+        match command.spec().name {
+            "multi" if !self.is_in_transaction => Route::Local(command),
+            "discard" | "quit" | "reset" => Route::Local(command),
+            "exec" => {
+                self.is_in_transaction = false;
+                Route::Error(error.replacen("ERR", "EXECABORT", 1))
+            }
+            _ => Route::Error(error),
+        }
     }
 
     fn check(&self, command: Command, request: &Request<'_>) -> Result<(), String> {
@@ -160,9 +173,6 @@ impl Session {
         if !account.is_unrestricted() {
             let checked = account.check(command.0, request.get(1), command.keys(request));
             checked.map_err(|denied| format!("NOPERM {}", account.explain(spec.name, denied)))?;
-        }
-        if self.is_discarding && spec.name != "discard" {
-            return Err("ERR not executed, because the MULTI before it was refused".to_owned());
         }
         if let Kind::Write(_) = spec.kind {
             for (_, key) in command.keys(request) {
@@ -234,7 +244,11 @@ impl Session {
                 *self = Self::new(self.id, address, self.initial.clone(), users);
                 out.simple("RESET");
             }
-            "discard" if !core::mem::take(&mut self.is_discarding) => {
+            "multi" => {
+                self.is_in_transaction = true;
+                out.ok();
+            }
+            "discard" if !core::mem::take(&mut self.is_in_transaction) => {
                 return Err("ERR DISCARD without MULTI".to_owned());
             }
             "discard" | "unwatch" => out.ok(),

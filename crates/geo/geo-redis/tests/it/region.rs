@@ -56,7 +56,7 @@ impl Region {
             encode_request(&mut input, &command.split_whitespace().collect::<Vec<_>>());
             let mut decoder = Decoder::new(Limits::default());
             let request = decoder.decode(&input).unwrap().unwrap();
-            let route = self.session.route(&request, false, &mut pipeline);
+            let route = self.session.route(&request, &mut pipeline);
             if !matches!(route, Route::Queued) {
                 self.drain(ms, &mut pipeline);
             }

@@ -151,7 +151,7 @@ impl Connection {
             }
             requests += 1;
             let route = match &self.unavailable {
-                None => (self.session).route(&request, done < input.len(), &mut self.pipeline),
+                None => self.session.route(&request, &mut self.pipeline),
                 Some(refusal) => Route::Error(error_of(refusal)),
             };
             match route {

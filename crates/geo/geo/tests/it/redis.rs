@@ -285,7 +285,8 @@ async fn expired_keys_are_reclaimed_but_not_during_a_partition() {
 async fn commands_that_need_coordination_are_refused_with_the_reason() {
     let region = start("eu", &[], None).await;
     let mut redis = Redis::of(&region).await;
-    for command in ["SET k v NX EX 5", "SETNX k v", "WATCH k", "MULTI", "SPOP s"] {
+    let others = ["SET k v NX EX 5", "SETNX k v", "WATCH k", "SPOP s"];
+    for command in others.into_iter().chain(["MULTI; SET k v", "EXEC"]) {
         let reply = format!("{:?}", redis.replies(command).await);
         assert!(
             reply.contains("needs coordination between regions"),
@@ -295,7 +296,17 @@ async fn commands_that_need_coordination_are_refused_with_the_reason() {
     let replies = redis
         .ask("SET a 1; MULTI; SET k v; EXEC; GET k; GET a")
         .await;
-    assert_eq!(replies, "OK; ERR; ERR; ERR; nil; 1");
+    assert_eq!(replies, "OK; OK; ERR; EXECABORT; nil; 1");
+    // A client that sends each command in a packet of its own.
+    for (command, reply) in [
+        ("MULTI", "OK"),
+        ("INCR a", "ERR"),
+        ("MULTI", "ERR"),
+        ("DISCARD", "OK"),
+        ("GET a", "1"),
+    ] {
+        assert_eq!(redis.ask(command).await, reply, "{command}");
+    }
 }
 
 #[tokio::test]
