@@ -15,6 +15,19 @@ pub fn split(line: &[u8], delimiter: u8) -> Vec<&[u8]> {
     fields
 }
 
+/// The labels of the summary row that spreadsheets put below a table.
+const TOTALS: [&str; 5] = ["total", "totals", "grand total", "subtotal", "sum"];
+
+/// Whether the first value of a line is a label such as `Total:`; `None` if it has no value.
+#[must_use]
+pub fn starts_with_total(line: &[u8], delimiter: u8) -> Option<bool> {
+    let mut values = split(line, delimiter).into_iter().map(unquote);
+    let first = values.find(|it| !it.trim_ascii().is_empty())?;
+    let label = first.trim_ascii();
+    let label = label.strip_suffix(b":").unwrap_or(label);
+    Some((TOTALS.iter()).any(|it| label.eq_ignore_ascii_case(it.as_bytes())))
+}
+
 /// The length of the first field, including its quotes.
 #[inline]
 #[must_use]

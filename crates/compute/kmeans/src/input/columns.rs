@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use mapreduce_data::Encoding;
 
-use crate::input::cells::{self, Decimal, integer, is_number};
+use crate::input::cells::{self, Decimal, integer, is_missing, is_number};
 
 /// Whether the first line names the columns.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -248,15 +248,15 @@ pub(super) fn check_numbers(
     Ok(())
 }
 
-/// Whether a column can be a coordinate at all.
+/// Whether a column can be a coordinate at all. With `has_more`, other rows follow these.
 pub(super) fn check_column(
     columns: &Columns<'_>,
-    points: &[Vec<Cow<'_, [u8]>>],
+    (points, has_more): (&[Vec<Cow<'_, [u8]>>], bool),
     at: usize,
     taken: usize,
 ) -> Result<(), String> {
     let cells = || points.iter().filter_map(|row| row.get(at));
-    if cells().any(|cell| is_number(cell)) {
+    if cells().any(|cell| is_number(cell)) || has_more && cells().all(|cell| is_missing(cell)) {
         return Ok(());
     }
     let Some(text) = cells().find(|cell| !cell.is_empty()) else {

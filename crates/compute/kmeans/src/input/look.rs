@@ -9,6 +9,8 @@ use crate::input::cells::{self, Cells, Decimal, integer, is_missing, is_number};
 use crate::input::columns::{Columns, Header, Reading, aside, check_column};
 use crate::input::{comments, numbers};
 
+/// The number of lines that are sampled.
+pub(super) const LINES_LOOKED_AT: usize = 200;
 /// The limit on title lines above a table.
 const TITLES_MAX: usize = 10;
 /// A first column that counts up over this many lines is reported as a likely row index.
@@ -158,8 +160,9 @@ fn look_at(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
     }
     let aside = aside(&columns, points, is_index_unnamed, &mut notes);
     let take = columns.choose(reading, &aside)?;
+    let has_more = lines.len() >= LINES_LOOKED_AT;
     for &at in &take {
-        check_column(&columns, points, at, take.len()).map_err(|what| Wrong {
+        check_column(&columns, (points, has_more), at, take.len()).map_err(|what| Wrong {
             offset: Some(table.lines[first].offset),
             what,
         })?;

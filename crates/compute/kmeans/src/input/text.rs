@@ -4,15 +4,12 @@
 //! Blank lines and comments are not rows. A row of empty fields is a row of missing values, unless
 //! only such rows follow it: spreadsheets pad tables with them.
 
-use mapreduce_data::{Compression, CsvOptions, Encoding, Found, Reader, Split};
+use mapreduce_data::{Compression, CsvOptions, Encoding, Found, Reader, Split, fields};
 
 use crate::input::cells::{Cells, Decimal, Row};
 use crate::input::columns::Reading;
-use crate::input::look::{self, Line, Look, Wrong, is_blank, is_empty_row};
+use crate::input::look::{self, LINES_LOOKED_AT, Line, Look, Wrong, is_blank, is_empty_row};
 use crate::input::{Facts, Format, InputError, MISSING_HINT, Segment, comments, numbers};
-
-/// The number of lines that are sampled.
-const LINES_LOOKED_AT: usize = 200;
 
 /// How a file of lines is read.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -93,16 +90,17 @@ pub(crate) fn inspect(
     let has_text = cells
         .as_ref()
         .is_some_and(|cells| cells.take.len() < cells.width);
+    let width = cells.as_ref().map_or(dimension, |cells| cells.width);
+    text.cells = cells;
+    let has_quoted_ends = (has_quotes || has_text) && survey(&segment(&text), &text, &mut notes)?;
     text.lines = match is_cuttable {
-        _ if (has_quotes || has_text) && has_quoted_ends(&segment(&text), &text)? => Lines::Quoted,
+        _ if has_quoted_ends => Lines::Quoted,
         true => Lines::Apart,
         false => Lines::Whole,
     };
     if is_cuttable && text.lines == Lines::Quoted {
         notes.push("has line breaks in quotes, so one mapper reads it".to_owned());
     }
-    let width = cells.as_ref().map_or(dimension, |cells| cells.width);
-    text.cells = cells;
     let facts = Facts {
         dimension,
         names,
@@ -141,16 +139,28 @@ fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
     Ok(lines)
 }
 
-/// Whether any record after the header spans several lines. This reads all of them.
-fn has_quoted_ends(segment: &Segment, text: &TextFormat) -> Result<bool, InputError> {
+/// Reads all records after the header, and returns true if one spans several lines. Adds a note if
+/// the last one is a spreadsheet's summary row.
+fn survey(
+    segment: &Segment,
+    text: &TextFormat,
+    notes: &mut Vec<String>,
+) -> Result<bool, InputError> {
+    let delimiter = text.cells.as_ref().and_then(|cells| cells.delimiter);
+    let (mut has_quoted_ends, mut ends_with_total) = (false, false);
     let mut reader = Reader::open(&split(segment, text))?;
     while let Some(block) = reader.next_block()? {
-        let mut records = block.records();
-        if records.any(|(offset, record)| offset >= text.header && record.contains(&b'\n')) {
-            return Ok(true);
-        }
+        let records = block.records().filter(|(offset, _)| *offset >= text.header);
+        let records: Vec<&[u8]> = records.map(|(_, record)| record).collect();
+        has_quoted_ends |= records.iter().any(|record| record.contains(&b'\n'));
+        let is_total =
+            |record: &&[u8]| fields::starts_with_total(record, delimiter.unwrap_or(b' '));
+        ends_with_total = (records.iter().rev().find_map(is_total)).unwrap_or(ends_with_total);
     }
-    Ok(false)
+    if ends_with_total {
+        notes.push("ends with a row of totals, which is read as a point: remove it".to_owned());
+    }
+    Ok(has_quoted_ends)
 }
 
 /// Calls `visit` with the coordinates and the text of every row that starts in the segment, until

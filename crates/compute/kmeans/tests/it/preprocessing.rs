@@ -107,3 +107,25 @@ fn the_silhouette_is_that_of_scikit_learn() {
     let one = World::new(Missing::Refuse).fit("1\n2\n", 1).unwrap().0;
     assert_eq!(Score::of(&one).silhouette, None);
 }
+
+#[test]
+fn a_column_may_be_missing_in_all_sampled_rows() {
+    let text = format!("x,y\n{}3,4\n5,8\n", "1,\n".repeat(300));
+    let (outcome, _) = World::new(Missing::Skip).fit(&text, 1).unwrap();
+    close(&outcome.centers, &[4.0, 6.0]);
+    let (outcome, _) = World::new(Missing::Mean).fit(&text, 1).unwrap();
+    close(&outcome.centers, &[308.0 / 302.0, 6.0]);
+    fails(World::new(Missing::Refuse).fit(&text, 1), "--missing");
+}
+
+#[test]
+fn a_last_row_of_totals_is_reported() {
+    let mut world = World::new(Missing::Refuse);
+    world.preprocessing.id_columns = vec!["shop".to_owned()];
+    for (last, is_reported) in [("Total:,4,6\n,,\n", true), ("Totnes,4,6\n", false)] {
+        let input = world.write("shops.csv", format!("shop,x,y\nsum,1,2\nb,3,4\n{last}"));
+        let dataset = world.dataset(&input).unwrap();
+        let is_about_totals = dataset.notes().any(|it| it.contains("a row of totals"));
+        assert_eq!(is_about_totals, is_reported, "{last}");
+    }
+}

@@ -9,9 +9,6 @@ use crate::function::{Emit, Mapper, Record};
 use crate::table::batch::{Batch, Vector};
 use crate::table::{Cell, Decoder, Row, Value, delimiters};
 
-/// The labels of the summary row that spreadsheets put below a table.
-const TOTALS: [&str; 5] = ["total", "totals", "grand total", "subtotal", "sum"];
-
 /// A row of a table, in whatever form its file gave it.
 pub(crate) trait RowView {
     /// The value of a column of the schema, which the mapper must have asked for.
@@ -73,7 +70,7 @@ pub(crate) struct TableMapper<M> {
     /// For each column of the schema, its value where the file lacks it: null, or a partition's.
     defaults: Vec<Cell<'static>>,
     starts: Vec<usize>,
-    /// Whether the last CSV row so far starts with one of [`TOTALS`].
+    /// Whether the last CSV row so far is a spreadsheet's summary row.
     ends_with_total: bool,
 }
 
@@ -108,12 +105,8 @@ impl<M: RowMapper> TableMapper<M> {
             return;
         };
         let is_total = |record: &Record<'_>| {
-            let fields = fields::split(record.bytes, delimiter).into_iter();
-            let first = (fields.map(fields::unquote)).find(|it| !it.trim_ascii().is_empty())?;
-            let label = first.trim_ascii();
-            let label = label.strip_suffix(b":").unwrap_or(label);
-            let is_label = |it: &&str| label.eq_ignore_ascii_case(it.as_bytes());
-            Some(TOTALS.iter().any(is_label) && !self.decoder.is_header(record.position))
+            let is_label = fields::starts_with_total(record.bytes, delimiter)?;
+            Some(is_label && !self.decoder.is_header(record.position))
         };
         if let Some(is_total) = records.iter().rev().find_map(is_total) {
             self.ends_with_total = is_total;
