@@ -64,8 +64,9 @@ const QUEUE_MAX: usize = 100;
 /// Input lines are truncated to this many characters.
 const LINE_MAX: usize = 1_000;
 
-/// Rate limit per connection: a token bucket with this cost per command, and this burst.
-const COMMAND_COST: Duration = Duration::from_millis(150);
+/// Rate limit per connection: a token bucket with this cost per command.
+pub const COMMAND_COST: Duration = Duration::from_millis(150);
+/// The bucket's size.
 const COMMAND_CREDIT: Duration = Duration::from_secs(3);
 
 /// Time for which a disconnected player stays in the world.

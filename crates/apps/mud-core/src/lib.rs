@@ -17,8 +17,8 @@ mod words;
 mod world;
 
 pub use game::{
-    Account, Deal, Exit, Game, NotSigned, Output, PasswordChange, Refused, Scene, SessionId, Shown,
-    Spot, Ticket, Vitals, Write,
+    Account, COMMAND_COST, Deal, Exit, Game, NotSigned, Output, PasswordChange, Refused, Scene,
+    SessionId, Shown, Spot, Ticket, Vitals, Write,
 };
 pub use names::{NameError, folded};
 pub use records::PREFIX;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
 use cli_base::{note, say};
+use mud_core::COMMAND_COST;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::sync::mpsc::{self, error::SendError};
 use tokio::time::{Instant, sleep_until};
@@ -19,6 +20,9 @@ const SILENCE: Duration = Duration::from_secs(5);
 
 /// The server ignores this while the player is at work.
 const QUIT_IF_IDLE: &str = "quit idle";
+
+/// Half of the lines that the game queues for a connection; it drops any beyond those.
+const LINES_AHEAD: u32 = 50;
 
 /// Returns false if something was typed, but the session ended without a sign-in.
 pub(super) async fn play(
@@ -87,10 +91,14 @@ async fn ask_to_leave(typed: &mpsc::Sender<String>) -> Result<(), SendError<Stri
     typed.send(QUIT_IF_IDLE.to_owned()).await
 }
 
-/// Forwards standard input. Dropping `_end` signals its end.
+/// Forwards standard input at the rate at which the game runs it. Dropping `_end` signals its end.
 fn read(typed: &mpsc::Sender<String>, has_typed: &AtomicBool, _end: mpsc::Sender<()>) {
+    let mut done_at = Instant::now();
     for line in crate::input_lines() {
         has_typed.store(true, Ordering::Relaxed);
+        done_at = done_at.max(Instant::now()) + COMMAND_COST;
+        let backlog = done_at.duration_since(Instant::now());
+        std::thread::sleep(backlog.saturating_sub(COMMAND_COST * LINES_AHEAD));
         if typed.blocking_send(line).is_err() {
             return;
         }

@@ -21,7 +21,7 @@ use crate::world::ContestKind;
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Rest {
-    /// Keyed by contest name.
+    /// Keyed by [`Game::round_key`].
     rounds: BTreeMap<String, Round>,
     offers: Vec<Offer>,
     /// The sign-in stage of each connection without a player.
@@ -33,6 +33,9 @@ pub(super) struct Rest {
 #[serde(default)]
 pub(super) struct Errand {
     work: Option<Kind>,
+    /// The size of the problem whose solutions [`Kind::Solve`] counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem_steps: Option<u64>,
     missed: VecDeque<String>,
     last_from: Option<String>,
     /// Lines that were typed ahead.
@@ -56,8 +59,11 @@ impl Game {
         let mut errands: BTreeMap<String, Errand> = BTreeMap::new();
         for (who, person) in &mut self.people {
             if person.is_here(&self.region) {
+                let (work, rules) = (person.work.map(|work| work.kind), &self.world.rules);
+                let steps = rules.levels[rules.rank(&person.character.level)].steps;
                 let errand = Errand {
-                    work: person.work.map(|work| work.kind),
+                    work,
+                    problem_steps: steps.filter(|_| matches!(work, Some(Kind::Solve(_)))),
                     missed: core::mem::take(&mut person.missed),
                     last_from: person.last_from.take(),
                     ..Errand::default()
@@ -69,8 +75,11 @@ impl Game {
             offers: core::mem::take(&mut self.offers).into_values().collect(),
             ..Rest::default()
         };
-        let contests = self.world.contests.iter().map(|it| it.name.clone());
-        rest.rounds = contests.zip(core::mem::take(&mut self.rounds)).collect();
+        let rounds = core::mem::take(&mut self.rounds);
+        rest.rounds = (0..rounds.len())
+            .map(|at| self.round_key(at))
+            .zip(rounds)
+            .collect();
         for (id, session) in core::mem::take(&mut self.sessions) {
             match session.stage {
                 Stage::Playing(who) => {
@@ -133,7 +142,10 @@ impl Game {
             person.last_from = errand.last_from;
             person.typed = errand.typed;
             person.resumes_dialog = errand.resumes_dialog;
-            match errand.work.filter(|_| person.is_here(&self.region)) {
+            let work = errand.work.filter(|_| person.is_here(&self.region));
+            let steps = errand.problem_steps;
+            let is_resized = steps.is_some() && steps != self.level_of(&who).steps;
+            match work.map(|kind| if is_resized { Kind::Read } else { kind }) {
                 Some(Kind::Fight(_)) => {
                     if let Some(at) = self.saved_fight_in(&self.room_of(&who)) {
                         self.begin_work(&who, Kind::Fight(at));
@@ -156,7 +168,7 @@ impl Game {
         self.rested = true;
         self.keep(key("rest", &self.region), None);
         for at in 0..self.rounds.len() {
-            match rest.rounds.remove(&self.world.contests[at].name) {
+            match rest.rounds.remove(&self.round_key(at)) {
                 Some(round) => self.go_on_with_contest(at, round),
                 None => self.plan_contest(at),
             }
@@ -168,11 +180,22 @@ impl Game {
         self.stages = rest.stages;
     }
 
+    /// A contest's name, with a number if earlier contests have the same one.
+    fn round_key(&self, at: usize) -> String {
+        let (name, earlier) = (&self.world.contests[at].name, &self.world.contests[..at]);
+        match earlier.iter().filter(|it| it.name == *name).count() {
+            0 => name.clone(),
+            count => format!("{name}\n{count}"),
+        }
+    }
+
     /// The fight that was running in a room when the last run ended. Its index may have changed.
     fn saved_fight_in(&self, room: &str) -> Option<usize> {
         let rounds = &self.rest.as_ref()?.rounds;
-        self.world.contests.iter().position(|it| {
-            let is_running = rounds.get(&it.name).is_some_and(Round::is_running);
+        self.world.contests.iter().enumerate().position(|(at, it)| {
+            let is_running = rounds
+                .get(&self.round_key(at))
+                .is_some_and(Round::is_running);
             is_running && it.kind == ContestKind::Fight && it.room == room
         })
     }

@@ -311,3 +311,33 @@ fn the_second_world_is_a_different_game() {
     );
     assert!(!stage.log().to_lowercase().contains("computer"));
 }
+
+#[test]
+fn a_problem_that_is_resized_during_a_solve_promotes_nobody_early() {
+    let world = |steps: u64| {
+        let levels = format!("[{{ name = 'A', steps = {steps} }}, {{ name = 'B' }}]");
+        let goods = "[{ id = 'pen', price = 1, power = 1 }]";
+        format!("{INN}[rules]\nburn_percent = 0\nlevel = {levels}\ngood = {goods}")
+    };
+    let mut stage = ann_in(&world(9_000));
+    stage.problems.insert("A".to_owned(), 8_000);
+    play(&mut stage, "ann", "solve");
+    stage.world = World::parse(&world(5_000)).unwrap();
+    stage.hand_over(0, true);
+    let seen = stage.sees("ann", |stage| stage.pass(Duration::from_secs(60)));
+    let seen = seen.concat();
+    assert!(seen.contains("1,99") && !seen.contains("solved"), "{seen}");
+}
+
+#[test]
+fn contests_of_the_same_name_keep_their_own_schedules_across_a_restart() {
+    let contest = |every: u64| {
+        let fields = "name = 'Race'\ntext = ''\nroom = 'hall'\nkind = 'race'\ncoins = 1";
+        format!("[[contest]]\n{fields}\nminutes = 1\nevery_minutes = {every}\n")
+    };
+    let mut stage = ann_in(&format!("{INN}{}{}", contest(31), contest(61)));
+    stage.pass(Duration::from_secs(630));
+    let before = stage.answer("ann", "contests");
+    stage.hand_over(0, true);
+    assert_eq!(stage.answer("ann", "contests"), before);
+}
