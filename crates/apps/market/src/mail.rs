@@ -206,6 +206,17 @@ impl Mailer {
             .map_err(|error| Undelivered::new(error, true))
     }
 
+    /// Whether a reply says that the recipient does not exist. Some servers use the same codes for
+    /// an unknown sender, and the client does not tell which command was refused.
+    fn blames_recipient(&self, reply: &str, to: &str) -> bool {
+        let reply = reply.to_lowercase().replace(&to.to_lowercase(), "");
+        let from = self.from.email.to_string().to_lowercase();
+        let mut words = reply.split_whitespace();
+        words.any(|word| NO_RECIPIENT.contains(&word))
+            && !reply.contains("sender")
+            && !reply.contains(&from)
+    }
+
     async fn send(&self, mail: &Mail, shop: &str, url: &str) -> Result<(), Undelivered> {
         let (message, transport) = (self.message(mail, shop, url)?, Arc::clone(&self.transport));
         let (sender, outcome) = oneshot::channel();
@@ -217,9 +228,8 @@ impl Mailer {
             Ok(Ok(Ok(_))) => Ok(()),
             Ok(Ok(Err(error))) => {
                 let reason = error.to_string();
-                let mut words = reason.split_whitespace();
-                let is_unknown = words.any(|word| NO_RECIPIENT.contains(&word));
-                Err(Undelivered::new(reason, error.is_permanent() && is_unknown))
+                let is_final = error.is_permanent() && self.blames_recipient(&reason, &mail.to);
+                Err(Undelivered::new(reason, is_final))
             }
             Ok(Err(_)) => Err(Undelivered::new("the SMTP client panicked", false)),
             Err(_) => Err(Undelivered::new("the SMTP server timed out", false)),
@@ -303,6 +313,23 @@ mod tests {
     use market_core::{Moment, Party};
 
     use super::*;
+
+    #[test]
+    fn a_refused_sender_is_not_taken_for_an_unknown_recipient() {
+        let mut config = MailConfig::new("127.0.0.1", "orders@shop.example");
+        config.security = MailSecurity::None;
+        let mailer = Mailer::new(config).unwrap();
+        for (reply, is_final) in [
+            ("5.1.1 No such user", true),
+            ("5.1.1 <sender@example.com>: User unknown", true),
+            ("5.1.1 Sender address rejected", false),
+            ("5.1.1 <Orders@shop.example>: User unknown", false),
+            ("5.7.1 Relaying denied", false),
+        ] {
+            let blames = mailer.blames_recipient(reply, "sender@example.com");
+            assert_eq!(blames, is_final, "{reply}");
+        }
+    }
 
     #[test]
     fn any_shop_name_stays_one_sender_and_one_subject() {
