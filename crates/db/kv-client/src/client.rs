@@ -26,6 +26,7 @@ use kv_proto::admin::v1 as admin_pb;
 use kv_proto::admin::v1::admin_client::AdminClient;
 use kv_proto::kv::v1 as pb;
 use kv_proto::kv::v1::kv_client::KvClient;
+use prost::Message;
 use stdx::Backoff;
 use stdx::error::chain;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -57,6 +58,10 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 
 /// Bytes of one message: the 32 MiB that a transaction may read, with room for its framing.
 const MESSAGE_BYTES_MAX: usize = 34 << 20;
+
+/// The longest request that a node accepts. It refuses a longer one without saying that nothing was
+/// executed.
+const REQUEST_BYTES_MAX: usize = 17 << 20;
 
 /// The result of one attempt.
 type Answer<R> = Result<Response<R>, Status>;
@@ -482,7 +487,7 @@ impl Client {
     }
 
     /// Sends a write with an idempotency key.
-    async fn write<Q: Write, R, F: Future<Output = Answer<R>>>(
+    async fn write<Q: Message + Write, R, F: Future<Output = Answer<R>>>(
         &self,
         mut request: Q,
         call: impl Fn(KvClient<Channel>, Request<Q>) -> F,
@@ -505,7 +510,7 @@ impl Client {
         sent.outcome
     }
 
-    async fn administer<Q: Clone, R, F: Future<Output = Answer<R>>>(
+    async fn administer<Q: Message + Clone, R, F: Future<Output = Answer<R>>>(
         &self,
         request: Q,
         call: impl Fn(AdminClient<Channel>, Request<Q>) -> F,
@@ -515,7 +520,7 @@ impl Client {
             .await
     }
 
-    async fn attempt_write<Q: Clone, R, F: Future<Output = Answer<R>>>(
+    async fn attempt_write<Q: Message + Clone, R, F: Future<Output = Answer<R>>>(
         &self,
         request: Q,
         repeat: Repeat,
@@ -525,12 +530,19 @@ impl Client {
     }
 
     /// Retries until the outcome is known, can no longer be determined, or the call times out.
-    async fn send<Q: Clone, R, F: Future<Output = Answer<R>>>(
+    async fn send<Q: Message + Clone, R, F: Future<Output = Answer<R>>>(
         &self,
         request: Q,
         repeat: Repeat,
         call: impl Fn(Channel, Request<Q>) -> F,
     ) -> Sent<R> {
+        if request.encoded_len() > REQUEST_BYTES_MAX {
+            let text = format!("the request exceeds the limit of {REQUEST_BYTES_MAX} bytes");
+            return Sent {
+                outcome: Outcome::Rejected(Failed::new(&Status::invalid_argument(text))),
+                may_arrive_again: false,
+            };
+        }
         let deadline = Instant::now() + self.timeout;
         let mut backoff = BACKOFF;
         // Whether an earlier attempt may have been executed, or may yet be.

@@ -1,7 +1,9 @@
 //! Translates gRPC operations into state machine commands, and replies into results.
 
 use bytes::Bytes;
-use kv_core::limits::{KEY_BYTES_MAX, LIST_ITEMS_MAX, REQUEST_NAME_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_core::limits::{
+    COMMAND_KEYS_MAX, KEY_BYTES_MAX, LIST_ITEMS_MAX, REQUEST_NAME_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use kv_core::{
     AppendReturning, Batch, ClusterTime, Command, Condition, Deadline, Expiry, Fence, ListPage,
     ListQuery, Meta, Put, Reply, ReplyError, RequestName, Returning, hash_slot,
@@ -181,6 +183,12 @@ fn encode_plain(operation: &Operation, batch: &mut Batch) -> Result<(), Status> 
             });
         }
         Operation::Delete(delete) => {
+            if delete.keys.len() > COMMAND_KEYS_MAX {
+                return Err(Status::invalid_argument(format!(
+                    "{} keys exceed the limit of {COMMAND_KEYS_MAX}",
+                    delete.keys.len()
+                )));
+            }
             delete.keys.iter().try_for_each(|key| check_key(key))?;
             batch.push(&Command::Delete {
                 keys: delete.keys.iter().map(|key| &**key).collect(),
@@ -189,8 +197,12 @@ fn encode_plain(operation: &Operation, batch: &mut Batch) -> Result<(), Status> 
         Operation::CompareAndSet(set) => {
             check_key(&set.key)?;
             check_value(&set.value)?;
+            let condition = condition(set.expected.as_ref());
+            if let Condition::IfValue(expected) = condition {
+                check_value(expected)?;
+            }
             batch.push(&Command::Put(Put {
-                condition: condition(set.expected.as_ref()),
+                condition,
                 returning: Returning::Version,
                 ..Put::new(&set.key, &set.value)
             }));

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use engine::ReadView;
 use group_core::{Leadership, Outcome};
-use kv_core::limits::BATCH_BYTES_MAX;
-use kv_core::{Batch, Reply};
+use kv_core::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
+use kv_core::{Batch, Command, DecodeError, Reply};
 use raft::MembershipChange;
 use stdx::{Instant, NodeId};
 use tokio::sync::oneshot;
@@ -80,6 +80,25 @@ impl ReadGuard<'_> {
     }
 }
 
+/// Refuses a batch that is too long, or has a key, value or list that the decoder would refuse:
+/// once committed, it would stop every replica. Frontends check these limits first. Only a batch
+/// that is longer than a key can exceed them, so others are not decoded.
+fn check_size(batch: &Batch) -> Result<(), ExecuteError> {
+    let (bytes, mut rest) = (batch.bytes().len(), batch.bytes());
+    let too_large = |bytes, bytes_max| Err(ExecuteError::TooLarge { bytes, bytes_max });
+    if bytes > BATCH_BYTES_MAX {
+        return too_large(bytes, BATCH_BYTES_MAX);
+    }
+    while bytes > KEY_BYTES_MAX && !rest.is_empty() {
+        match Command::decode(&mut rest) {
+            Ok(_) => {}
+            Err(DecodeError::TooLong { length_max, .. }) => return too_large(bytes, length_max),
+            Err(_) => return too_large(bytes, KEY_BYTES_MAX),
+        }
+    }
+    Ok(())
+}
+
 impl ReplicaHandle {
     /// The state that all groups of this node share.
     pub(crate) fn node(&self) -> &Shared {
@@ -103,13 +122,7 @@ impl ReplicaHandle {
         if batch.is_empty() {
             return Ok(Vec::new());
         }
-        let bytes = batch.bytes().len();
-        if bytes > BATCH_BYTES_MAX {
-            return Err(ExecuteError::TooLarge {
-                bytes,
-                bytes_max: BATCH_BYTES_MAX,
-            });
-        }
+        check_size(batch)?;
         let replica = &*self.replica;
         let mut leadership = None;
         let mut pause = RETRY_PAUSE;

@@ -297,3 +297,23 @@ async fn a_refused_connection_is_a_rejection_that_names_the_address() {
     assert!(Client::new(&Options::new(["nonsense"])).is_err());
     assert!(Client::new(&Options::new(Vec::<String>::new())).is_err());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_beyond_a_limit_is_rejected_and_the_node_goes_on() {
+    let frontends = Frontends::open().await;
+    let client = client(&frontends);
+    let bytes = |count| Bytes::from(vec![b'x'; count]);
+    let expected = Expected::Value(bytes(kv_core::limits::VALUE_BYTES_MAX + 1));
+    let keys = vec![Bytes::from("k"); kv_core::limits::COMMAND_KEYS_MAX + 1];
+    for outcome in [
+        client.compare_and_set("k", expected, "v").await.map(drop),
+        client.delete(keys).await.map(drop),
+        client.put("k", bytes(20 << 20), Expiry::Never).await,
+    ] {
+        let Outcome::Rejected(failed) = outcome else {
+            panic!("{outcome:?}");
+        };
+        assert_eq!(failed.code, Code::InvalidArgument, "{failed}");
+    }
+    assert_eq!(client.append("k", "v").await, Outcome::Committed(1));
+}

@@ -4,7 +4,7 @@ use std::fs;
 
 use kv::config::{Cluster, Config, LogFormat};
 use kv::node::{ExecuteError, Node, Role, StartError};
-use kv_core::limits::BATCH_BYTES_MAX;
+use kv_core::limits::{BATCH_BYTES_MAX, COMMAND_KEYS_MAX, KEY_BYTES_MAX};
 use kv_core::{Batch, Command, Deadline, Expiry, Put, Reply};
 use stdx::ByteSize;
 
@@ -103,6 +103,23 @@ async fn a_batch_over_the_limit_is_refused() {
         ),
         "{refused:?}"
     );
+}
+
+#[tokio::test]
+async fn a_command_that_replicas_could_not_decode_is_never_committed() {
+    let cluster = TestCluster::started(1).await;
+    let (handle, long) = (cluster.handle(n(1)), vec![0; KEY_BYTES_MAX + 1]);
+    let many = vec![&b""[..]; COMMAND_KEYS_MAX + 1];
+    for keys in [vec![&long[..]], many] {
+        let mut batch = put("key", "lost");
+        batch.push(&Command::Delete { keys });
+        let refused = handle.database().execute(batch).await.unwrap_err();
+        assert!(
+            matches!(refused, ExecuteError::TooLarge { .. }),
+            "{refused}"
+        );
+    }
+    write(&handle, "key", "value").await;
 }
 
 #[tokio::test]
