@@ -547,13 +547,13 @@ impl Client {
         let mut backoff = BACKOFF;
         // Whether an earlier attempt may have been executed, or may yet be.
         let mut open = false;
-        let mut may_arrive_again = false;
+        let (mut may_arrive_again, mut timeouts) = (false, 0);
         let mut search = self.channels.search();
         loop {
             let target = self.channels.preferred();
             let left = deadline.saturating_duration_since(Instant::now());
             let span = match repeat {
-                Repeat::Always => left.min(self.attempt_timeout),
+                Repeat::Always => left.min(self.attempt_timeout_after(timeouts)),
                 Repeat::IfNotExecuted => left,
             };
             let answer = call(target.channel.clone(), self.request(&request, span));
@@ -567,6 +567,7 @@ impl Client {
                 }
                 Err(status) => status,
             };
+            timeouts += usize::from(status.code() == Code::DeadlineExceeded);
             let diagnosis = search.explain(&target, &status).await;
             // A server that is not a node has executed nothing.
             let executed_nothing = diagnosis.is_some() || outcome::was_not_executed(&status);
@@ -576,8 +577,7 @@ impl Client {
             } else {
                 repeat == Repeat::Always && status.code() != Code::AlreadyExists
             };
-            // A permanent rejection is the result of this write, whichever attempt received it.
-            open = !executed_nothing || (open && may_repeat);
+            open = !executed_nothing || (open && (may_repeat || outcome::is_denial(&status)));
             let addresses = self.channels.count();
             let end = search.end(addresses);
             // An attempt that is cut short would leave the outcome unknown.
@@ -606,12 +606,12 @@ impl Client {
         call: impl Fn(KvClient<Channel>, Request<Q>) -> F,
     ) -> Result<R, Failed> {
         let deadline = Instant::now() + self.timeout;
-        let mut backoff = BACKOFF;
+        let (mut backoff, mut timeouts) = (BACKOFF, 0);
         let mut search = self.channels.search();
         loop {
             let target = self.channels.preferred();
             let attempt = self
-                .attempt_timeout
+                .attempt_timeout_after(timeouts)
                 .min(deadline.saturating_duration_since(Instant::now()));
             let request = self.request(&request, attempt);
             let answer = call(kv_client(target.channel.clone()), request);
@@ -622,6 +622,7 @@ impl Client {
                 }
                 Err(status) => status,
             };
+            timeouts += usize::from(status.code() == Code::DeadlineExceeded);
             let hopeless = outcome::ends_read(&status);
             let is_late = Instant::now() + backoff.delay() > deadline;
             if let Some(failed) = self
@@ -632,6 +633,13 @@ impl Client {
             }
             self.move_on(&target, &status, &mut backoff).await;
         }
+    }
+
+    /// The timeout of an attempt doubles whenever all nodes have timed out: the request or its
+    /// reply may need longer for the transfer.
+    fn attempt_timeout_after(&self, timeouts: usize) -> Duration {
+        let rounds = timeouts / self.channels.count().max(1);
+        self.attempt_timeout.saturating_mul(1 << rounds.min(16))
     }
 
     /// A request with the credentials and a timeout.

@@ -18,7 +18,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Room for 1,024 full streams, so that watches that are not being read stall no other call.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// The maximum HTTP/2 frame size: one backup chunk, which would otherwise take sixteen frames.
 const FRAME_BYTES: u32 = 512 << 10;
 

@@ -134,6 +134,15 @@ pub(super) fn was_not_sent(status: &Status) -> bool {
     chain(status).any(<dyn Error>::is::<ConnectError>)
 }
 
+/// Whether the caller was refused before the saved reply of an earlier attempt was looked up. Any
+/// other permanent rejection is the result of a write, whichever attempt received it.
+pub(super) fn is_denial(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::Unauthenticated | Code::PermissionDenied
+    )
+}
+
 /// Whether a retry of the write may succeed.
 pub(super) fn may_work_later(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)

@@ -317,3 +317,16 @@ async fn a_write_beyond_a_limit_is_rejected_and_the_node_goes_on() {
     }
     assert_eq!(client.append("k", "v").await, Outcome::Committed(1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_outlasts_the_attempt_timeout_gets_more_time() {
+    let frontends = Frontends::open().await;
+    let client = Client::new(&Options {
+        attempt_timeout: Duration::from_millis(1),
+        timeout: testkit::DEADLINE,
+        ..Options::new([frontends.grpc.to_string()])
+    });
+    let (client, value) = (client.unwrap(), vec![b'x'; 2 << 20]);
+    assert_eq!(client.append("k", value).await, Outcome::Committed(2 << 20));
+    assert_eq!(get(&client, "k").await.map(|it| it.len()), Some(2 << 20));
+}
