@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use kv_core::database::{self, Counts};
+use kv_core::limits::BATCH_REPLY_BYTES_MAX;
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::types::databases::{DatabaseCommand, count_reply};
 use kv_core::{
@@ -439,12 +440,15 @@ impl ReadView<'_> {
             let keys: Vec<_> = commands.iter().filter_map(Command::first_key).collect();
             self.warm(&keys);
         }
+        let mut bytes = 0;
         for command in commands {
             let mut has_pattern = false;
             view::for_each_listing(&command, &mut |read| {
                 has_pattern |= matches!(read, Command::Keys { .. });
             });
-            if has_pattern
+            if bytes > BATCH_REPLY_BYTES_MAX {
+                replies.push(Reply::Error(ReplyError::AnswerTooLarge));
+            } else if has_pattern
                 && !self.is_restoring()
                 && !self.has_backlog()
                 && let Source::Fjall(source) = &self.0
@@ -453,7 +457,9 @@ impl ReadView<'_> {
                 replies.defer(self, &command, keys)?;
             } else {
                 // `Tick` is the only such command that a view does not answer.
-                replies.push(self.answer(&command)?.unwrap_or(Reply::Ok));
+                let reply = self.answer(&command)?.unwrap_or(Reply::Ok);
+                bytes += reply.payload_bytes();
+                replies.push(reply);
             }
         }
         Ok(replies)

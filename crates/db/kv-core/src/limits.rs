@@ -31,6 +31,9 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 /// another node forwarded, may read.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
+/// The bytes of values after which the remaining reads of a batch are refused.
+pub const BATCH_REPLY_BYTES_MAX: usize = 256 << 20;
+
 /// The longest element of a collection, in bytes: its key and value together.
 pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
 

@@ -210,6 +210,11 @@ pub(super) fn allow_read(handle: &Handle, scope: Scope<'_>) -> Result<(), Status
     })
 }
 
+/// Checks that the caller may list the keys with a prefix and, unless `keys_only`, their values.
+pub(super) fn allow_list(handle: &Handle, prefix: &[u8], keys_only: bool) -> Result<(), Status> {
+    check(handle, |bounds| bounds.allow_prefix(prefix, keys_only))
+}
+
 /// Checks that the caller may run a command on a lock. The lock's name counts as a key.
 pub(super) fn allow_lock(
     handle: &Handle,

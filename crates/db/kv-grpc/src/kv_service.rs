@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{EngineError, ReadView};
-use kv_core::limits::BATCH_BYTES_MAX;
-use kv_core::{Batch, Reply};
+use kv_core::limits::{BATCH_BYTES_MAX, BATCH_REPLY_BYTES_MAX};
+use kv_core::{Batch, Reply, ReplyError};
 use kv_node::accounts::scope_tokens;
 use kv_node::node::{Freshness, Handle, Scope};
 use kv_proto::kv::v1 as pb;
@@ -63,6 +63,7 @@ impl pb::kv_server::Kv for KvService {
             if !self.handle.database().is_sharded() {
                 let scope = Scope::Keys(&[&body.key]);
                 let freshness = freshness(body.consistency, body.max_staleness_ms)?;
+                guard::allow_read(&self.handle, scope)?;
                 let read = |view: &ReadView<'_>| get(view, &body.key);
                 if let Some(found) = self.read(freshness, scope, read).await? {
                     return found;
@@ -119,7 +120,7 @@ impl pb::kv_server::Kv for KvService {
             if !self.handle.database().is_sharded() {
                 let scope = Scope::Prefix(&body.prefix);
                 let freshness = freshness(body.consistency, body.max_staleness_ms)?;
-                guard::allow_read(&self.handle, scope)?;
+                guard::allow_list(&self.handle, &body.prefix, body.keys_only)?;
                 let prepared = self.handle.database().prepare_listing(&query(&body)).await;
                 let _prepared = prepared.map_err(|error| status::of_engine(&error))?;
                 let read = |view: &ReadView<'_>| list(view, &body);
@@ -224,14 +225,13 @@ impl KvService {
     }
 
     /// Reads with the requested consistency; `None` if some keys have migrated to other groups
-    /// meanwhile.
+    /// meanwhile. The caller has checked the permissions.
     async fn read<T>(
         &self,
         freshness: Freshness,
         scope: Scope<'_>,
         read: impl Fn(&ReadView<'_>) -> Result<T, EngineError>,
     ) -> Result<Option<T>, Status> {
-        guard::allow_read(&self.handle, scope)?;
         let is_partial = AtomicBool::new(false);
         let read = |view: &ReadView<'_>| {
             is_partial.store(!view.has_all_slots(), Ordering::Relaxed);
@@ -274,21 +274,27 @@ impl KvService {
             )));
         }
         let mut results = Vec::with_capacity(operations.len());
-        let mut rest = operations.as_slice();
+        let (mut rest, mut returned) = (operations.as_slice(), 0);
         while !rest.is_empty() {
-            let reads = is_valid_get(&rest[0]);
+            let reads = self.is_allowed_get(&rest[0]);
             let mut bytes = 0;
             let ends = |next: &pb::Operation| {
                 bytes += next.encoded_len();
-                is_valid_get(next) != reads || bytes > SEGMENT_BYTES_MAX
+                self.is_allowed_get(next) != reads || bytes > SEGMENT_BYTES_MAX
             };
             let end = rest.iter().position(ends).unwrap_or(rest.len()).max(1);
             let (segment, tail) = rest.split_at(end);
-            if reads && !self.handle.database().is_sharded() {
+            let start = results.len();
+            if reads && returned > BATCH_REPLY_BYTES_MAX {
+                results.extend(segment.iter().map(|_| Err(too_much_read())));
+            } else if reads && !self.handle.database().is_sharded() {
                 self.run_reads(segment, &mut results).await;
             } else {
                 self.run_writes(segment, &mut results).await;
             }
+            returned += (results[start..].iter().flatten())
+                .map(OperationResult::encoded_len)
+                .sum::<usize>();
             rest = tail;
         }
         let results = results
@@ -298,6 +304,26 @@ impl KvService {
             })
             .collect();
         Ok(pb::BatchResponse { results })
+    }
+
+    fn is_allowed_get(&self, operation: &pb::Operation) -> bool {
+        let Some(Operation::Get(get)) = &operation.operation else {
+            return false;
+        };
+        check_get(get).is_ok() && guard::allow_read(&self.handle, Scope::Keys(&[&get.key])).is_ok()
+    }
+
+    /// Adds an operation to a batch if the caller may run it, so that a denial fails no other one.
+    fn encode_allowed(&self, operation: &Operation, batch: &mut Batch) -> Result<(), Status> {
+        check_read(operation)?;
+        if guard::caller(&self.handle)?.is_none_or(|it| it.is_unrestricted()) {
+            return encode(operation, batch);
+        }
+        let mut one = Batch::new();
+        encode(operation, &mut one)?;
+        guard::allow_batch(&self.handle, &one)?;
+        batch.append(&one);
+        Ok(())
     }
 
     async fn run_reads(
@@ -327,9 +353,17 @@ impl KvService {
         let keys: Vec<&[u8]> = requests.iter().map(|request| &*request.key).collect();
         let read = |view: &ReadView<'_>| {
             view.warm(&keys);
-            requests
-                .iter()
-                .map(|request| get(view, &request.key))
+            let mut bytes = 0;
+            let within_limit = |key: &&[u8]| {
+                if bytes > BATCH_REPLY_BYTES_MAX {
+                    return Ok(Err(too_much_read()));
+                }
+                let found = get(view, key)?;
+                bytes += found.as_ref().map_or(0, pb::GetResponse::encoded_len);
+                Ok(found)
+            };
+            keys.iter()
+                .map(within_limit)
                 .collect::<Result<Vec<_>, EngineError>>()
         };
         match self.read(freshness, Scope::Keys(&keys), read).await {
@@ -350,9 +384,7 @@ impl KvService {
         let encoded: Vec<Result<(), Status>> = segment
             .iter()
             .map(|operation| match &operation.operation {
-                Some(operation) => {
-                    check_read(operation).and_then(|()| encode(operation, &mut batch))
-                }
+                Some(operation) => self.encode_allowed(operation, &mut batch),
                 None => Err(Status::invalid_argument("an operation is missing")),
             })
             .collect();
@@ -396,8 +428,8 @@ fn check_list(request: &pb::ListRequest) -> Result<(), Status> {
     freshness(request.consistency, request.max_staleness_ms).map(drop)
 }
 
-fn is_valid_get(operation: &pb::Operation) -> bool {
-    matches!(&operation.operation, Some(Operation::Get(get)) if check_get(get).is_ok())
+fn too_much_read() -> Status {
+    status::of_reply(ReplyError::AnswerTooLarge)
 }
 
 fn unexpected(result: &OperationResult) -> Status {
