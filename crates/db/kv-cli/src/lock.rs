@@ -1,12 +1,12 @@
 //! `kontiki lock`: a command that runs while a lock is held.
 
-use std::env;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
+use std::{env, fs};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -15,7 +15,9 @@ use cli_base::process::Signals;
 use cli_base::{note, say};
 use kv::client::Client;
 use kv::lock::{Lock, LockOptions};
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{
+    Pid, Signal, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
+};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
@@ -23,6 +25,9 @@ use crate::client::{ClientArgs, unanswered};
 use crate::error;
 use crate::fence::{FENCE, Fence};
 use crate::span::Span;
+
+/// How often a terminated command's other processes are checked for their exit.
+const EXIT_POLL: Duration = Duration::from_millis(20);
 
 /// Exit codes, besides the command's own: those of `timeout` and `env`.
 const LATE: u8 = 124;
@@ -233,10 +238,15 @@ struct Running {
 }
 
 impl Running {
-    fn signal(&self, signal: Signal) {
-        let id = self.child.id().and_then(|id| i32::try_from(id).ok());
-        // `None`, or an error from `kill`, means that the command has already exited.
-        if let Some(id) = id.and_then(Pid::from_raw) {
+    /// `None` once the command has exited.
+    fn id(&self) -> Option<Pid> {
+        Pid::from_raw(i32::try_from(self.child.id()?).ok()?)
+    }
+
+    /// Signals processes, or process groups if the command has its own.
+    fn signal(&self, ids: &[Pid], signal: Signal) {
+        for &id in ids {
+            // An error means that it has already exited.
             let _ended = match self.group {
                 Group::Shared => kill_process(id, signal),
                 Group::Own => kill_process_group(id, signal),
@@ -250,20 +260,53 @@ impl Running {
             // The terminal has already sent it the signal.
             return;
         }
-        self.signal(signal);
+        self.signal(self.id().as_slice(), signal);
     }
 
-    /// Terminates the command: `SIGTERM`, then `SIGKILL` after `grace`.
+    /// Terminates the command and the processes that it has started: `SIGTERM`, then `SIGKILL`
+    /// after `grace`.
     async fn end(&mut self, grace: Duration) -> Result<()> {
-        self.signal(Signal::TERM);
+        let (mut ids, group) = (Vec::from_iter(self.id()), self.group);
+        if group == Group::Shared {
+            add_descendants(&mut ids);
+        }
+        self.signal(&ids, Signal::TERM);
         // A stopped process handles `SIGTERM` only after it is resumed.
-        self.signal(Signal::CONT);
-        if timeout(grace, self.child.wait()).await.is_err() {
-            self.signal(Signal::KILL);
+        self.signal(&ids, Signal::CONT);
+        let all_ended = async {
+            self.child.wait().await?;
+            // A shell exits before its children, and only a parent is told of an exit.
+            loop {
+                ids.retain(|&id| match group {
+                    Group::Shared => test_kill_process(id).is_ok(),
+                    Group::Own => test_kill_process_group(id).is_ok(),
+                });
+                if ids.is_empty() {
+                    return io::Result::Ok(());
+                }
+                sleep(EXIT_POLL).await;
+            }
+        };
+        if !matches!(timeout(grace, all_ended).await, Ok(Ok(()))) {
+            self.signal(&ids, Signal::KILL);
             let ended = self.child.wait().await;
             ended.context("cannot get the command's exit status")?;
         }
         Ok(())
+    }
+}
+
+/// Adds the descendants of some processes, where `/proc` lists them.
+fn add_descendants(ids: &mut Vec<Pid>) {
+    let mut next = 0;
+    while let Some(id) = ids.get(next) {
+        let threads = fs::read_dir(format!("/proc/{}/task", id.as_raw_nonzero()));
+        for thread in threads.into_iter().flatten().flatten() {
+            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            let children = children.split_whitespace();
+            ids.extend(children.filter_map(|id| Pid::from_raw(id.parse().ok()?)));
+        }
+        next += 1;
     }
 }
 

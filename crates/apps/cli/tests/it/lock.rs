@@ -216,3 +216,24 @@ fn a_command_whose_lock_is_lost_is_ended() {
     );
     cluster.stop();
 }
+
+#[test]
+fn a_child_that_outlives_its_shell_is_killed_when_the_lock_is_lost() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, shell) = start(directory.path());
+    let script = "(trap '' TERM; touch began; exec sleep 600) & wait";
+    let words = [
+        "lock", "l", "--ttl", "3s", "--grace", "1s", "--", "sh", "-c", script,
+    ];
+    let holder = shell.spawn(&words);
+    shell.wait_for("began");
+    kill_process(pid(&holder), Signal::STOP).unwrap();
+    wait_until("the lock is free", || {
+        shell.run(&["lock", "l"]).0 == Some(1)
+    });
+    kill_process(pid(&holder), Signal::CONT).unwrap();
+    // The child holds the output pipes, so this returns only after its end.
+    let (code, _, errors) = told(holder);
+    assert_eq!(code, Some(125), "{errors}");
+    cluster.stop();
+}
