@@ -127,10 +127,16 @@ fn print(out: &mut impl Write, asked: &Operation, result: &OperationResult) -> i
             Some(value) => print_record(out, &get.key, &value.value),
             None => Ok(()),
         },
-        (Some(Answer::List(page)), _) => page.entries.iter().try_for_each(|entry| {
-            let value = entry.value.as_ref().map(|value| &*value.value);
-            print_record(out, &entry.key, value.unwrap_or_default())
-        }),
+        (Some(Answer::List(page)), _) => {
+            if !page.next.is_empty() {
+                let count = page.entries.len();
+                note!("warning: a transaction lists one page; more keys follow the first {count}");
+            }
+            page.entries.iter().try_for_each(|entry| {
+                let value = entry.value.as_ref().map(|value| &*value.value);
+                print_record(out, &entry.key, value.unwrap_or_default())
+            })
+        }
         (Some(Answer::Failure(failure)), _) => writeln!(out, "ERROR {}", failure.message),
         (other, _) => writeln!(out, "ERROR unexpected reply: {other:?}"),
     }

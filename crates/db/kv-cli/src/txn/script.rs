@@ -95,18 +95,25 @@ fn compare(line: &str) -> Result<Compare, String> {
 
 fn operation(line: &str) -> Result<Operation, String> {
     let mut words = Vec::new();
-    let mut rest = line;
-    while let (Some(next), after) = word(rest.trim_start(), &[])? {
-        words.push(next);
-        rest = after;
-    }
-    let texts: Vec<_> = words.iter().map(|it| String::from_utf8_lossy(it)).collect();
-    let bytes = |at: usize| words[at].clone().into();
-    let texts: Vec<&str> = texts.iter().map(|text| &**text).collect();
-    let kind = match texts[..] {
-        [.., flag] | [_, flag, ..] if flag.starts_with("--") && !flag.starts_with("--prefix") => {
-            return Err(format!("{flag} is not supported in a transaction"));
+    let (mut texts, mut rest) = (Vec::new(), line.trim_start());
+    while let (Some(next), after) = word(rest, &[])? {
+        let text = String::from_utf8_lossy(&next).into_owned();
+        let is_flag = rest.starts_with("--");
+        if is_flag && text != "--prefix" {
+            return Err(format!("{text} is not supported in a transaction"));
         }
+        // A quoted word is never a flag.
+        texts.push(if is_flag {
+            text
+        } else {
+            text.replace("--prefix", "")
+        });
+        words.push(next);
+        rest = after.trim_start();
+    }
+    let bytes = |at: usize| words[at].clone().into();
+    let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
+    let kind = match texts[..] {
         ["put", _, _] => Kind::Put(pb::PutRequest {
             key: bytes(1),
             value: bytes(2),
@@ -120,7 +127,7 @@ fn operation(line: &str) -> Result<Operation, String> {
             key: bytes(1),
             ..Default::default()
         }),
-        ["del", "--prefix", ..] | ["del", _, "--prefix"] => {
+        ["del", ..] if texts.contains(&"--prefix") => {
             return Err("del --prefix is not supported in a transaction".to_owned());
         }
         ["del", _, ..] => Kind::Delete(pb::DeleteRequest {
@@ -169,32 +176,15 @@ fn word<'a>(text: &'a str, ends: &[char]) -> Result<(Option<Vec<u8>>, &'a str), 
             Ok((Some(word.into()), rest))
         }
         Some('"') => {
-            let mut word = Vec::new();
-            let mut bytes = text.bytes().enumerate().skip(1);
-            while let Some((at, byte)) = bytes.next() {
-                match byte {
-                    b'"' => return Ok((Some(word), &text[at + 1..])),
-                    b'\\' => {
-                        let (at, escaped) = bytes.next().ok_or_else(unclosed)?;
-                        word.push(match escaped {
-                            b'n' => b'\n',
-                            b'r' => b'\r',
-                            b't' => b'\t',
-                            b'0' => 0,
-                            b'x' => {
-                                let digits = text.get(at + 1..at + 3).unwrap_or("");
-                                bytes.nth(1);
-                                u8::from_str_radix(digits, 16).map_err(|_| {
-                                    format!("\\x{digits} is not a valid byte escape")
-                                })?
-                            }
-                            other => other,
-                        });
-                    }
-                    other => word.push(other),
+            let (mut word, mut rest) = (Vec::new(), &text[1..]);
+            loop {
+                let end = rest.find(['"', '\\']).ok_or_else(unclosed)?;
+                word.extend_from_slice(&rest.as_bytes()[..end]);
+                if rest[end..].starts_with('"') {
+                    return Ok((Some(word), &rest[end + 1..]));
                 }
+                rest = unescape(&rest[end + 1..], &mut word)?;
             }
-            Err(unclosed())
         }
         Some(_) => {
             let end = text.find(|next: char| next.is_whitespace() || ends.contains(&next));
@@ -204,9 +194,68 @@ fn word<'a>(text: &'a str, ends: &[char]) -> Result<(Option<Vec<u8>>, &'a str), 
     }
 }
 
+/// Decodes what follows a backslash, with the escapes of Go's strings, and returns the rest.
+fn unescape<'a>(text: &'a str, word: &mut Vec<u8>) -> Result<&'a str, String> {
+    let number = |from: usize, to: usize, radix: u32| {
+        let digits = text.get(from..to).filter(|it| !it.starts_with('+'))?;
+        u32::from_str_radix(digits, radix).ok()
+    };
+    let invalid = |to: usize| {
+        let shown: String = text.chars().take(to).collect();
+        format!("\\{shown} is not a valid escape")
+    };
+    let Some(first) = text.chars().next() else {
+        return Ok(text);
+    };
+    let (byte, to) = match first {
+        'x' => (number(1, 3, 16), 3),
+        '0'..='7' if number(0, 3, 8).is_some() => (number(0, 3, 8), 3),
+        'u' | 'U' => {
+            let to = if first == 'u' { 5 } else { 9 };
+            let letter = number(1, to, 16).and_then(char::from_u32);
+            word.extend(letter.ok_or_else(|| invalid(to))?.to_string().bytes());
+            return Ok(&text[to..]);
+        }
+        _ => {
+            let control = "0abtnvfr"
+                .find(first)
+                .map(|at| b"\0\x07\x08\t\n\x0b\x0c\r"[at]);
+            word.extend(control.map_or(first, char::from).to_string().bytes());
+            return Ok(&text[first.len_utf8()..]);
+        }
+    };
+    let byte = byte.and_then(|it| u8::try_from(it).ok());
+    word.push(byte.ok_or_else(|| invalid(to))?);
+    Ok(&text[to..])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quoted_words_have_the_escapes_of_go_and_are_never_flags() {
+        for (written, value) in [
+            (r#""caf\u00e9 \U0001F600""#, "caf\u{e9} \u{1f600}"),
+            (r#""\012\101\0.\x41\a\v\\\"""#, "\nA\0.A\x07\x0b\\\""),
+            ("'-----BEGIN'", "-----BEGIN"),
+            ("\"--prefix\"", "--prefix"),
+        ] {
+            let Some(Kind::Put(put)) = operation(&format!("put k {written}")).unwrap().operation
+            else {
+                panic!("{written}");
+            };
+            assert_eq!(put.value, value);
+        }
+        for line in [
+            "del a --prefix=true",
+            "del a b --prefix",
+            r#"put k "\ud800""#,
+            r#"put k "\"#,
+        ] {
+            operation(line).unwrap_err();
+        }
+    }
 
     #[test]
     fn the_script_of_etcdctl_is_understood() {
