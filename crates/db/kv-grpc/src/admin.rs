@@ -38,11 +38,7 @@ impl pb::admin_server::Admin for AdminService {
         within(&metadata, async {
             allow(&self.handle, ADMINISTRATION)?;
             let node = node_id(body.node_id)?;
-            let valid = body
-                .address
-                .rsplit_once(':')
-                .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-            if !valid {
+            if !kv_node::config::is_address(&body.address) {
                 return Err(Status::invalid_argument(format!(
                     "{:?} is not an address; write host:port",
                     body.address

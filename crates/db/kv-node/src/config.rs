@@ -345,11 +345,17 @@ impl Config {
 }
 
 /// Whether a text looks like `host:port`; names are resolved when they are used.
+#[must_use]
+pub fn is_address(text: &str) -> bool {
+    let is_host = |host: &str| {
+        !host.is_empty() && !host.contains(|it: char| it.is_whitespace() || it.is_control())
+    };
+    let parts = text.rsplit_once(':');
+    parts.is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok())
+}
+
 fn check_address(field: &'static str, address: &str) -> Result<(), ConfigError> {
-    let valid = address
-        .rsplit_once(':')
-        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    if valid {
+    if is_address(address) {
         Ok(())
     } else {
         Err(ConfigError::Address {

@@ -10,6 +10,7 @@ use clap::Args;
 use cli_base::{note, say};
 use kv::client::shard_change::Change;
 use kv::client::{Client, Configuration, Outcome, StatusResponse};
+use kv::config::is_address;
 use kv_proto::shard::v1 as pb;
 use tokio::time::sleep;
 use tonic::Code;
@@ -49,6 +50,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
     }
     let member = status.members.iter().find(|member| member.node_id == id);
     let address = args.address.or_else(|| Some(member?.address.clone()));
+    // Checked before the node is removed, because adding it would fail only afterwards.
     let Some(address) = address.filter(|address| is_address(address)) else {
         bail!(Hint::new(
             format!("node {id} has no valid address"),
@@ -56,6 +58,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
         ));
     };
     if member.is_some() {
+        check_majority_without(&status, id)?;
         if is_sharded {
             let evacuate = Change::Evacuate(pb::Evacuate { node: id });
             committed(client.change_shards(evacuate, false).await)?;
@@ -87,10 +90,21 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
     Ok(())
 }
 
-/// Checked before the node is removed, because adding it would fail only afterwards.
-fn is_address(text: &str) -> bool {
-    let parts = text.rsplit_once(':');
-    parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+/// The leader would refuse the removal too, but only after the node's replicas were told to move.
+fn check_majority_without(status: &StatusResponse, id: u64) -> Result<()> {
+    let others = status
+        .members
+        .iter()
+        .filter(|it| it.voter && it.node_id != id);
+    let (count, lost) = (others.clone().count(), others.filter(|it| it.lost_data));
+    let lost: Vec<u64> = lost.map(|it| it.node_id).collect();
+    if let Some(other) = lost.first().filter(|_| 2 * lost.len() >= count) {
+        bail!(Hint::new(
+            format!("without node {id} there would be no live majority"),
+            format!("node {other} has lost its data: run `kontiki member replace {other}`")
+        ));
+    }
+    Ok(())
 }
 
 /// The status of the leader, or else of a node that follows one. The lost node has no state.

@@ -35,12 +35,20 @@ impl Admin {
     /// [controller](crate::shards::CONTROLLER), a leader that is to remove itself transfers
     /// leadership, and names the new leader.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), AdminError> {
-        self.home
-            .do_without(node)
-            .await
-            .map_err(|error| AdminError::Refused {
+        let unplaced = self.home.do_without(node).await;
+        unplaced.map_err(|error| match error {
+            // Another node may have a leader. The step is idempotent, and the member stays.
+            ShardError::Read(_)
+            | ShardError::Execute(
+                ExecuteError::NoLeader { .. } | ExecuteError::ShuttingDown | ExecuteError::Unknown,
+            ) => AdminError::NotLeader {
+                leader: None,
+                address: None,
+            },
+            error => AdminError::Refused {
                 reason: error.to_string().into(),
-            })?;
+            },
+        })?;
         self.home.dismiss(node).await
     }
 

@@ -362,7 +362,10 @@ impl ReplicaHandle {
     ///
     /// See [`AdminError`]; only the leader can do it.
     pub(crate) async fn add_member(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
-        self.transport.learn(node, address);
+        // The change is refused for a member, whose address must then stay as it is.
+        if !self.replica.published.snapshot().membership.contains(node) {
+            self.transport.learn(node, address);
+        }
         self.change(MembershipChange::AddLearner(node)).await
     }
 
@@ -395,7 +398,33 @@ impl ReplicaHandle {
     }
 
     pub(crate) async fn change(&self, change: MembershipChange) -> Result<(), AdminError> {
+        if let MembershipChange::Remove(node) | MembershipChange::Demote(node) = change
+            && self.replica.published.is_leading()
+        {
+            self.check_majority_without(node)?;
+        }
         self.admin(|answer| Admin::Change { change, answer }).await
+    }
+
+    /// A change takes effect when it is appended. If the remaining voters lacked a live majority,
+    /// nothing could commit again, not even a change that undoes it.
+    fn check_majority_without(&self, node: NodeId) -> Result<(), AdminError> {
+        let mut voters = self.replica.published.snapshot().membership.voters.clone();
+        let live = self.transport.live_nodes();
+        if !voters.remove(&node) || voters.is_empty() {
+            return Ok(());
+        }
+        let down: Vec<_> = voters.difference(&live).map(NodeId::to_string).collect();
+        if 2 * down.len() < voters.len() {
+            return Ok(());
+        }
+        let down = down.join(", ");
+        let reason = format!(
+            "without {node} there would be no live majority; first start, replace or remove {down}"
+        );
+        Err(AdminError::Refused {
+            reason: reason.into(),
+        })
     }
 
     /// Transfers leadership to a voter, or to the best one. Returns the new leader.

@@ -157,14 +157,12 @@ impl Book {
 }
 
 fn parse_line(line: &str) -> Option<(NodeId, Entry)> {
-    let mut words = line.split(' ');
+    // Earlier releases accepted an address with spaces.
+    let mut words = line.splitn(3, ' ');
     let node = NodeId::new(words.next()?.parse().ok()?);
     let stamp = words.next()?.parse().ok()?;
     let address = words.next()?.into();
-    words
-        .next()
-        .is_none()
-        .then_some((node, Entry { address, stamp }))
+    Some((node, Entry { address, stamp }))
 }
 
 #[cfg(test)]
@@ -193,6 +191,7 @@ mod tests {
         let mut book = Book::default();
         book.set(NodeId::new(1), "localhost:7379", 10);
         book.set(NodeId::new(2), "[::1]:7380", 11);
+        book.set(NodeId::new(3), "10.0.0.3 :7379", 12);
         let mut body = BytesMut::new();
         book.encode(&mut body);
         assert_eq!(Book::decode(&mut body.freeze()).unwrap(), book);

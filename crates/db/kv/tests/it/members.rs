@@ -126,6 +126,32 @@ async fn a_member_is_added_promoted_and_removed_by_hand() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mistyped_id_neither_stops_the_cluster_nor_changes_an_address() {
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let [live, dead] = [0, 1].map(|step| n((leader.get() + step) % 3 + 1));
+    let handle = cluster.handle(leader);
+    let added = within("adding", handle.admin().add_member(live, "127.0.0.1:1")).await;
+    assert!(
+        matches!(added, Err(AdminError::Refused { .. })),
+        "{added:?}"
+    );
+    let members = handle.monitor().status().members;
+    let member = members.iter().find(|it| it.node_id == live).unwrap();
+    assert_eq!(member.address.as_deref(), Some(cluster.address(live)));
+
+    cluster.kill(dead);
+    let is_noticed = |_: &[_]| !handle.monitor().live_nodes().contains(&dead);
+    cluster.until("the loss to be noticed", is_noticed).await;
+    let removed = within("a refusal", handle.admin().remove_member(live)).await;
+    let refusal = removed.unwrap_err().to_string();
+    assert!(refusal.contains("no live majority"), "{refusal}");
+    write(&handle, "key", "value").await;
+    let removed = within("removing", handle.admin().remove_member(dead)).await;
+    assert_eq!(removed, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_leader_changes_members_and_others_say_who_it_is() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
