@@ -148,6 +148,16 @@ pub enum Cluster {
     },
 }
 
+impl Cluster {
+    /// The founding members, if they are configured.
+    pub(crate) fn peers(&self) -> BTreeMap<NodeId, String> {
+        match self {
+            Self::Static { peers, .. } => peers.clone(),
+            _ => BTreeMap::new(),
+        }
+    }
+}
+
 /// The log's format on disk.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum LogFormat {

@@ -362,6 +362,7 @@ impl Assembly {
             queue_bytes_max: node.config.peer_queue_max.as_usize(),
             book_file: data.join("PEERS"),
             book,
+            configured: node.config.cluster.peers(),
             stores,
             owner: Arc::<PeerEndpoint>::clone(&endpoint),
         };

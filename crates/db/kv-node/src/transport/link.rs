@@ -170,6 +170,8 @@ struct Dialler {
     /// The failure that was logged since the last connection.
     told: Option<String>,
     attempt: Attempt,
+    /// The attempts so far, until one succeeds.
+    first_attempts: Option<u32>,
 }
 
 impl Dialler {
@@ -184,6 +186,7 @@ impl Dialler {
             away: None,
             told: None,
             attempt: Attempt::First,
+            first_attempts: Some(0),
         }
     }
 
@@ -193,9 +196,20 @@ impl Dialler {
         self.prng.duration(backoff / 2..backoff)
     }
 
+    /// The address to try. If all nodes have moved at once, no gossip can correct the book, so the
+    /// configured address takes turns with it until the first connection. Each turn has both TLS
+    /// modes.
+    fn next_address(&mut self) -> Option<Arc<str>> {
+        let peer = self.link.peer;
+        let is_other = self.first_attempts.is_some_and(|count| count % 4 >= 2);
+        self.first_attempts = self.first_attempts.map(|count| count.wrapping_add(1));
+        let other = self.transport.configured_address(peer).filter(|_| is_other);
+        other.or_else(|| self.transport.address(peer))
+    }
+
     async fn connect_once(&mut self) {
         let link = Arc::clone(&self.link);
-        let Some(address) = self.transport.address(link.peer) else {
+        let Some(address) = self.next_address() else {
             return self.failed(&absent("its address is not known yet"), "?");
         };
         let connected = timeout(CONNECT_TIMEOUT, self.dial(&address)).await;
@@ -207,7 +221,7 @@ impl Dialler {
             }
             Err(_) => return self.failed(&absent("it does not answer"), &address),
         };
-        self.attempt = Attempt::First;
+        (self.attempt, self.first_attempts) = (Attempt::First, None);
         self.transport.contacted(link.peer, None);
         tracing::info!("connected to {} at {address}", link.peer);
         (self.away, self.told) = (None, None);

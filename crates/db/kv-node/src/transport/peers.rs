@@ -93,6 +93,7 @@ struct Inner {
     queue_bytes_max: usize,
     book_file: PathBuf,
     book: Mutex<Book>,
+    configured: BTreeMap<NodeId, String>,
     stores: Mutex<Stores>,
     witnesses: Mutex<Witnesses>,
     /// When each connected peer was last heard.
@@ -139,6 +140,8 @@ pub(crate) struct Parts {
     pub(crate) queue_bytes_max: usize,
     pub(crate) book_file: PathBuf,
     pub(crate) book: Book,
+    /// The addresses in the configuration, which the book overrides.
+    pub(crate) configured: BTreeMap<NodeId, String>,
     pub(crate) stores: Stores,
     pub(crate) owner: Arc<dyn Owner>,
 }
@@ -152,6 +155,7 @@ impl Transport {
             queue_bytes_max,
             book_file,
             book,
+            configured,
             stores,
             owner,
         } = parts;
@@ -163,6 +167,7 @@ impl Transport {
                 queue_bytes_max,
                 book_file,
                 book: Mutex::new(book),
+                configured,
                 stores: Mutex::new(stores),
                 witnesses: Mutex::default(),
                 heard: Mutex::default(),
@@ -176,6 +181,13 @@ impl Transport {
 
     pub(crate) fn identity(&self) -> Identity {
         self.inner.identity
+    }
+
+    pub(super) fn configured_address(&self, node: NodeId) -> Option<Arc<str>> {
+        self.inner
+            .configured
+            .get(&node)
+            .map(|it| it.as_str().into())
     }
 
     pub(crate) fn tls(&self) -> Option<&Tls> {

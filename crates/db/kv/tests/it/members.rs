@@ -1,5 +1,6 @@
 //! Membership changes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kv::config::{Cluster, Config};
@@ -268,4 +269,25 @@ async fn a_voter_that_lost_its_data_counts_again_only_after_it_was_removed() {
         .await;
     cluster.assert_agreement().await;
     assert_eq!(contents(&cluster.handle(wiped)).len(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_starts_again_after_all_its_nodes_have_moved() {
+    let mut cluster = TestCluster::started(3).await;
+    write(&cluster.handle(cluster.leader().await), "key", "value").await;
+    let moved: BTreeMap<_, _> = (1..=3).map(|id| (n(id), free_address())).collect();
+    for id in moved.keys() {
+        cluster.shut_down(*id).await;
+    }
+    for (id, address) in &moved {
+        let mut config = cluster.config(*id);
+        config.listen.clone_from(address);
+        let Cluster::Static { peers, .. } = &mut config.cluster else {
+            panic!("{:?}", config.cluster);
+        };
+        peers.clone_from(&moved);
+        cluster.nodes.insert(*id, started(config).await);
+    }
+    let leader = cluster.handle(cluster.leader().await);
+    assert_eq!(read(&leader, "key").await.as_deref(), Some("value"));
 }
