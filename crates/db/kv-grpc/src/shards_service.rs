@@ -1,5 +1,7 @@
 //! The service `Shards`.
 
+use std::collections::BTreeSet;
+
 use accounts::commands::ADMINISTRATION;
 use kv_core::SlotSet;
 use kv_node::node::Handle;
@@ -48,7 +50,18 @@ impl pb::shards_server::Shards for ShardsService {
                 _ => SlotSet::default(),
             };
             let homes = self.handle.monitor().homes();
-            let change = |present: &Configuration| apply(present, &change, &moved, &homes);
+            let unfit = self.unfit_nodes();
+            let change = |present: &Configuration| {
+                let apply = |it: &Configuration| apply(it, &change, &moved, &homes);
+                match &change {
+                    Change::Join(pb::Join { replicas, .. })
+                    | Change::Drain(pb::Drain { replicas, .. }) => {
+                        present.avoiding(&unfit, *replicas as usize, apply)
+                    }
+                    Change::Evacuate(_) => present.avoiding(&unfit, 0, apply),
+                    _ => apply(present),
+                }
+            };
             let changed = if body.dry_run {
                 let present = self.handle.admin().shards(None).await;
                 present.and_then(|present| Ok(change(&present)?))
@@ -60,6 +73,16 @@ impl pb::shards_server::Shards for ShardsService {
                 .map_err(|error| refused(&error, &self.handle))
         })
         .await
+    }
+}
+
+impl ShardsService {
+    /// The members that should get no replica unasked: learners, and those that seem to be down.
+    fn unfit_nodes(&self) -> BTreeSet<NodeId> {
+        let monitor = self.handle.monitor();
+        let (live, members) = (monitor.live_nodes(), monitor.status().members);
+        let unfit = (members.iter()).filter(|it| !it.voter || !live.contains(&it.node_id));
+        unfit.map(|it| it.node_id).collect()
     }
 }
 

@@ -249,6 +249,34 @@ impl Configuration {
         self.drain_with(node, homes, |present, nodes| present.min(nodes).max(1))
     }
 
+    /// Makes a change in which the `unfit` nodes that have no replica get none. They are candidates
+    /// after all if the others would be too few for a group, of `replicas` or the usual size.
+    ///
+    /// # Errors
+    ///
+    /// That of `change`.
+    pub fn avoiding(
+        &self,
+        unfit: &BTreeSet<NodeId>,
+        replicas: usize,
+        change: impl Fn(&Self) -> Result<Self, ChangeError>,
+    ) -> Result<Self, ChangeError> {
+        let (demands, mut without) = (self.demands(), self.clone());
+        let is_host = |node: &NodeId| demands.values().any(|it| it.nodes.contains(node));
+        let mut avoided = unfit - &self.drained;
+        avoided.retain(|node| !is_host(node));
+        without.drained.extend(&avoided);
+        let sizes = demands.values().map(|it| it.replicas);
+        let needed = sizes.chain([replicas, REPLICAS]).max().unwrap_or(REPLICAS);
+        // A node that the change drains is no candidate either, so the count follows it.
+        let changed = change(&without).ok();
+        let Some(mut next) = changed.filter(|it| it.candidates().len() >= needed) else {
+            return change(self);
+        };
+        next.drained = change(self)?.drained;
+        Ok(next)
+    }
+
     /// Treats a member as a newcomer, even if it was drained.
     ///
     /// # Errors

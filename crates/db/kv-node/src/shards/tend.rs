@@ -110,9 +110,14 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
     let mut rules = home.replica.published.watch_members();
     let mut leadership = handle.replica.published.watch_leadership();
     let mut succession = Succession::default();
-    let mut sealed = Sealed::default();
+    let (mut sealed, mut has_served) = (Sealed::default(), false);
     loop {
         let role = *leadership.borrow_and_update();
+        if core::mem::replace(&mut has_served, role.serves) && !role.serves {
+            // The next leader reports the slot count.
+            count_slots(group, 0);
+            succession = Succession::default();
+        }
         // A quiesced group wakes up before any work can be left unfinished in it.
         let mut looks_again = true;
         if role.serves {
@@ -143,11 +148,6 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
             _ = news.changed(), if cares => {}
             _ = rules.changed(), if cares => {}
             () = sleep(PERIOD), if cares && looks_again => {}
-        }
-        if role.serves && !handle.replica.published.leadership().serves {
-            // The next leader reports the slot count.
-            count_slots(group, 0);
-            succession = Succession::default();
         }
     }
 }

@@ -294,3 +294,25 @@ fn every_node_leads_about_as_many_groups_as_the_others() {
     let leaders: Vec<_> = left.unwrap().leaders().into_values().collect();
     assert_eq!(leaders, nodes([1, 2]));
 }
+
+#[test]
+fn a_new_group_avoids_unfit_nodes_while_enough_others_are_left() {
+    let first = Configuration::first((1..=4).map(NodeId::new).collect());
+    let (group, homes) = (GroupId::new(2), Homes::new());
+    let join = |unfit: &[u64]| {
+        let unfit = unfit.iter().copied().map(NodeId::new).collect();
+        let join = |it: &Configuration| it.join_anywhere(group, &homes, None);
+        let next = first.avoiding(&unfit, 0, join).unwrap();
+        assert!(next.drained.is_empty());
+        let mut nodes: Vec<_> = next.groups[&group]
+            .nodes
+            .iter()
+            .map(|it| it.get())
+            .collect();
+        nodes.sort_unstable();
+        nodes
+    };
+    assert_eq!(join(&[2]), [1, 3, 4]);
+    assert_eq!(join(&[4]), [1, 2, 3]);
+    assert_eq!(join(&[2, 3]).len(), 3);
+}
