@@ -213,17 +213,21 @@ impl Connection {
     /// Checks that the client may run a request.
     async fn check(&mut self, request: &Request<'_>) -> Result<(), Failure> {
         let permissions = self.handle.admission().permissions();
+        let is_auth = matches!(request, Request::Auth { .. });
+        // This comes first: while it waits, the caller's permissions may be revoked.
+        let is_fresh =
+            is_auth || !permissions.are_in_use() || self.handle.admission().users_are_fresh().await;
         if !permissions.is_present(&self.caller) {
             permissions.refresh(&mut self.caller);
         }
-        if matches!(request, Request::Auth { .. }) {
+        if is_auth {
             return Ok(());
         }
         let known = self.caller.who().ok_or(Failure::NotSignedIn)?;
         if !permissions.are_in_use() {
             return Ok(());
         }
-        if !self.handle.admission().users_are_fresh().await {
+        if !is_fresh {
             return Err(Failure::Blind);
         }
         let catalogue = &permissions.catalogue;
@@ -268,7 +272,10 @@ impl Connection {
 
     /// Adds a read to the batch if it has writes.
     async fn read(&mut self, key: Bytes) {
-        if !self.batch.is_empty() && !self.push_read(&key) {
+        // The values of other groups have an unknown size, and are all held until they are queued.
+        let is_full =
+            self.pending.len() >= limits::SHARDED_READS_MAX && self.handle.database().is_sharded();
+        if is_full || !self.batch.is_empty() && !self.push_read(&key) {
             self.execute().await;
         }
         self.wait(What::Get(key));

@@ -2,7 +2,7 @@
 //!
 //! Replies that the client does not read at once wait in a [`Queue`], and are sent whenever the
 //! connection waits for something else. When the queue is full the connection applies backpressure,
-//! so a slow reader loses nothing. A client that reads nothing for [`STALL_TIMEOUT`] counts as not
+//! so a slow reader loses nothing. A client whose socket takes nothing for [`STALL_TIMEOUT`] counts as not
 //! reading: its requests keep running, and their replies are dropped until it reads again.
 
 use core::future::{Future, poll_fn};

@@ -82,7 +82,8 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, Nonsense> {
         }
         _ if is("update") => return Err(Nonsense::Update),
         _ if line.is_empty() => return Err(Nonsense::Empty),
-        _ if is_http(line) => return Err(Nonsense::Http),
+        // A request line may have been too long to be parsed.
+        _ if is_http(line) || is("host") => return Err(Nonsense::Http),
         _ => return Err(Nonsense::Unknown),
     };
     match key.len() {
@@ -145,7 +146,7 @@ mod tests {
             ("Update:k:old:new:", Nonsense::Update),
             (" Get:k", Nonsense::Unknown),
             ("put,k,v", Nonsense::Unknown),
-            ("Host: 127.0.0.1", Nonsense::Unknown),
+            ("Host: 127.0.0.1", Nonsense::Http),
             ("POST /Put:k:v HTTP/1.1", Nonsense::Http),
         ] {
             assert_eq!(parse(line.as_bytes()), Err(nonsense), "{line:?}");
