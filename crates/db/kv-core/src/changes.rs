@@ -72,6 +72,8 @@ pub struct Recording {
     changes: Vec<u8>,
     /// The values that `changes` lacks.
     deferred: Vec<Deferred>,
+    /// Their length, which a watch needs in memory at once.
+    deferred_bytes: usize,
     chains: Chains,
     /// The unused rest of the current chunk. See [`CHUNK_BYTES`].
     chunk: BytesMut,
@@ -139,7 +141,7 @@ impl Recording {
     #[inline]
     pub fn push(&mut self, change: Change<'_>) {
         let (kind, version, key, value) = match change {
-            Change::Put { key, version, .. } if self.changes.len() > ENTRY_BYTES_MAX => {
+            Change::Put { key, version, .. } if self.is_overfull() => {
                 self.is_lost = true;
                 (PUT, version, key, &[][..])
             }
@@ -157,15 +159,21 @@ impl Recording {
         self.append(kind, version, key, value);
     }
 
+    #[inline]
+    const fn is_overfull(&self) -> bool {
+        self.changes.len() + self.deferred_bytes > ENTRY_BYTES_MAX
+    }
+
     /// Adds the change of a string that `patch` has turned into `value`.
     fn push_patched(&mut self, key: &[u8], version: u64, patch: Patch<'_>, value: &[u8]) {
-        if value.len() < PATCHED_BYTES_MIN || self.changes.len() > ENTRY_BYTES_MAX {
+        if value.len() < PATCHED_BYTES_MIN || self.is_overfull() {
             return self.push(Change::Put {
                 key,
                 value,
                 version,
             });
         }
+        self.deferred_bytes += value.len();
         let length_at = self.changes.len() + VALUE_LENGTH_AT;
         self.append(PUT, version, key, &[]);
         self.deferred.push(Deferred {
@@ -248,6 +256,7 @@ impl Recording {
 
     fn take_unresolved(&mut self) -> (Bytes, Vec<Deferred>) {
         self.slot_changes.clear();
+        self.deferred_bytes = 0;
         let deferred = core::mem::take(&mut self.deferred);
         // The history counts lengths, so what it retains must have little spare capacity.
         if self.changes.capacity() > BUFFER_BYTES_MAX {

@@ -16,6 +16,8 @@ pub struct Tracking {
     /// The memory charged for `readers`.
     bytes: usize,
     bytes_max: usize,
+    /// Eviction goes round the keys, so that none is always the first.
+    last_evicted: Bytes,
     /// Broadcast mode. No set is empty.
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
 }
@@ -28,6 +30,7 @@ impl Tracking {
             readers: BTreeMap::new(),
             bytes: 0,
             bytes_max,
+            last_evicted: Bytes::new(),
             prefixes: BTreeMap::new(),
         }
     }
@@ -36,7 +39,7 @@ impl Tracking {
     pub fn read(&mut self, client: u64, key: &[u8]) -> Vec<(Bytes, BTreeSet<u64>)> {
         let mut evicted = Vec::new();
         while self.bytes > self.bytes_max
-            && let Some((key, readers)) = self.readers.pop_first()
+            && let Some((key, readers)) = self.evict()
         {
             self.bytes -= cost(&key, &readers);
             evicted.push((key, readers));
@@ -49,6 +52,13 @@ impl Tracking {
             self.readers.insert(Bytes::copy_from_slice(key), readers);
         }
         evicted
+    }
+
+    fn evict(&mut self) -> Option<(Bytes, BTreeSet<u64>)> {
+        let later = self.readers.range(self.last_evicted.clone()..);
+        let later = later.filter(|(key, _)| **key != self.last_evicted);
+        self.last_evicted = later.chain(&self.readers).next()?.0.clone();
+        self.readers.remove_entry(&self.last_evicted)
     }
 
     /// Subscribes a client to invalidations of all keys with this prefix.

@@ -110,3 +110,18 @@ fn a_write_of_one_bit_retains_little_however_long_the_string_is() {
     watched.apply(&[(b"c", call("setbit c 0 1"))], false);
     assert!(watched.history.bytes() < 100);
 }
+
+#[test]
+fn an_entry_with_too_many_versions_of_a_large_string_resets_watches() {
+    let mut watched = Watched::new(ByteSize::mib(64));
+    let lines: Vec<_> = (0..400)
+        .map(|at| format!("setbit a {} 1", (8 << 20) - at))
+        .collect();
+    let words: Vec<Vec<_>> = lines
+        .iter()
+        .map(|it| it.split(' ').map(str::as_bytes).collect())
+        .collect();
+    let commands: Vec<_> = words.iter().map(|it| (&b"a"[..], call(it))).collect();
+    watched.apply(&commands, false);
+    assert!(watched.history.since(LogIndex::new(1), 1).is_err());
+}

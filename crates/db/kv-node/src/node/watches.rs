@@ -22,7 +22,7 @@ use crate::node::waiters::{CHUNK_BYTES, Registration};
 const WATCHES_MAX: usize = 10_000;
 
 /// A watch reports its progress after this long without a change.
-const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+pub(crate) const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
 /// The changes of the keys that start with a prefix.
 #[derive(Debug)]

@@ -20,6 +20,9 @@ use crate::shards::follow::{FollowError, Following};
 /// The pause before a failed feed starts again.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
+/// How often caches are flushed while the feed may miss changes.
+const FLUSH_PERIOD: Duration = Duration::from_secs(1);
+
 /// Runs the feed whenever events are enabled or a client tracks keys. Never returns.
 pub(crate) async fn run(home: ReplicaHandle) {
     let hub = &home.node().push;
@@ -28,6 +31,7 @@ pub(crate) async fn run(home: ReplicaHandle) {
         tokio::select! {
             () = until_unused(hub) => {}
             () = follow_forever(&home) => {}
+            () = flush_while_blind(&home) => {}
         }
     }
 }
@@ -78,6 +82,25 @@ async fn until_needed(hub: &Hub, wanted: bool) {
         tokio::select! {
             _ = events.changed() => {}
             _ = tracking.changed() => {}
+        }
+    }
+}
+
+/// Clients can still read, and so cache, while a group without a quorum keeps the feed from
+/// starting, or while the leader answers for a replica that applies nothing.
+async fn flush_while_blind(home: &ReplicaHandle) {
+    let node = home.node();
+    loop {
+        sleep(FLUSH_PERIOD).await;
+        let is_behind = || {
+            let replicas = node.replicas.all().into_iter();
+            replicas
+                .filter_map(|it| home.of_group(it.group))
+                .any(|it| it.is_left_behind())
+        };
+        let is_following = *node.push.is_following.borrow();
+        if !is_following || is_behind() {
+            node.push.broker.invalidate_all();
         }
     }
 }

@@ -54,9 +54,13 @@ impl Connection {
         if self.transaction.is_none()
             && let Some(tracking) = &mut self.client.pushes.lock().tracking
             && tracking.is_inverted
+            && let Some(consumed) = self.input.get(self.marks.shown..self.done)
+            && !consumed.trim_ascii().is_empty()
         {
+            // A refused command ends it too, although it is not visited.
+            tracking.is_inverted = false;
             self.for_each_since(self.marks.shown, |spec, _| {
-                tracking.is_inverted &= spec.name.starts_with("client|");
+                tracking.is_inverted = spec.name.starts_with("client|");
             });
         }
     }

@@ -69,6 +69,7 @@ impl Connection {
                 Err(error) => self.refuse(error),
             }
         }
+        self.took(began.elapsed());
     }
 
     /// Runs a transaction in the executor. Its local commands run afterwards, as they always do.

@@ -37,3 +37,14 @@ fn no_client_keeps_a_changed_key_although_the_table_is_bounded() {
         assert!(tracking.key_count() <= 13);
     }
 }
+
+#[test]
+fn a_full_table_does_not_always_evict_the_same_key() {
+    let (mut tracking, mut misses) = (Tracking::new(20_000), 0);
+    for number in 0..1_000 {
+        let mut evicted = tracking.read(1, b"config");
+        evicted.extend(tracking.read(1, format!("user:{}", number * 7_919 % 1_000).as_bytes()));
+        misses += evicted.iter().filter(|(key, _)| key == "config").count();
+    }
+    assert!(misses < 50, "{misses}");
+}

@@ -17,11 +17,11 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::node::handle::ReplicaHandle;
-use crate::node::watches::WatchError;
+use crate::node::watches::{PROGRESS_PERIOD, WatchError};
 use crate::shards::follow::{FollowError, Told, begin_here, leaves_here};
 use crate::transport::frame::{
-    FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, put_chunk, put_text, take_chunk,
-    take_text, take_u8, take_u64,
+    FrameError, HEADER_BYTES, ITEM_BYTES_MAX, ItemBuilder, ItemReader, Kind, put_chunk, put_text,
+    take_chunk, take_text, take_u8, take_u64,
 };
 use crate::transport::peers::Transport;
 use crate::transport::stream::{open, put_revisions, take_revisions};
@@ -142,7 +142,10 @@ impl Answers {
             group,
             reason: error.to_string().into(),
         };
-        match self.reader.next().await.map_err(away)? {
+        // The peer reports progress even without changes. An idle socket would never show its loss.
+        let item = timeout(3 * PROGRESS_PERIOD, self.reader.next()).await;
+        let item = item.unwrap_or_else(|silence| Err(FrameError::Io(silence.into())));
+        match item.map_err(away)? {
             (Kind::Chunk, body) => take_revisions(body).map_err(away),
             (Kind::Refusal, body) => Err(refused(group, body).unwrap_or_else(away)),
             _ => Err(away(FrameError::Malformed { what: "an answer" })),
@@ -225,8 +228,8 @@ pub(crate) async fn answer_follow(
                             // The requester sends nothing more, so this is a disconnect.
                             _ = reader.next() => return Ok(()),
                         };
-                        match batch {
-                            Ok(batch) => writer.write_all(&put_revisions(&batch)).await?,
+                        match batch.and_then(|batch| item_of(&batch)) {
+                            Ok(item) => writer.write_all(&item).await?,
                             Err(error) => break Some(error.into()),
                         }
                     }
@@ -239,6 +242,13 @@ pub(crate) async fn answer_follow(
         writer.write_all(&refusal(&error)).await?;
     }
     Ok(writer.shutdown().await?)
+}
+
+/// Changes that exceed an item are a gap to the peer, which could only ask for them again and again.
+fn item_of(batch: &Piece) -> Result<Bytes, WatchError> {
+    let first = batch.through.next();
+    let item = Some(put_revisions(batch)).filter(|it| it.len() <= ITEM_BYTES_MAX);
+    item.ok_or(WatchError::Gone(HistoryGone { first }))
 }
 
 fn place(number: u64) -> Bytes {
