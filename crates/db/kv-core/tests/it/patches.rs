@@ -117,11 +117,7 @@ fn an_entry_with_too_many_versions_of_a_large_string_resets_watches() {
     let lines: Vec<_> = (0..400)
         .map(|at| format!("setbit a {} 1", (8 << 20) - at))
         .collect();
-    let words: Vec<Vec<_>> = lines
-        .iter()
-        .map(|it| it.split(' ').map(str::as_bytes).collect())
-        .collect();
-    let commands: Vec<_> = words.iter().map(|it| (&b"a"[..], call(it))).collect();
+    let commands: Vec<_> = lines.iter().map(|it| (&b"a"[..], call(it))).collect();
     watched.apply(&commands, false);
     assert!(watched.history.since(LogIndex::new(1), 1).is_err());
 }

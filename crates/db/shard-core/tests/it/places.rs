@@ -297,8 +297,8 @@ fn every_node_leads_about_as_many_groups_as_the_others() {
 
 #[test]
 fn a_new_group_avoids_unfit_nodes_while_enough_others_are_left() {
-    let first = Configuration::first((1..=4).map(NodeId::new).collect());
-    let (group, homes) = (GroupId::new(2), Homes::new());
+    let first = Configuration::first(nodes(1..=4));
+    let (group, homes) = (group(2), Homes::new());
     let join = |unfit: &[u64]| {
         let unfit = unfit.iter().copied().map(NodeId::new).collect();
         let join = |it: &Configuration| it.join_anywhere(group, &homes, None);
