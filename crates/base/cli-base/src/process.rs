@@ -7,7 +7,8 @@ use rustix::process::{self, Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
 
-const DUPLICATE_WINDOW: Duration = Duration::from_millis(100);
+/// A signal that follows another within this time is its duplicate.
+pub const DUPLICATE_WINDOW: Duration = Duration::from_millis(100);
 
 /// The prefix of the line that a server prints when it is ready.
 pub const READY: &str = "ready";

@@ -25,9 +25,20 @@ impl Redis {
     /// Like [`Redis::start`], with more command-line options.
     #[must_use]
     pub fn start_with(options: &[&str]) -> Option<Self> {
+        Self::start_at((Ipv4Addr::LOCALHOST, free_ports(1)).into(), options)
+    }
+
+    /// Kills the server, and starts one without data or options at its address.
+    #[must_use]
+    pub fn restart_empty(self) -> Option<Self> {
+        let address = self.address;
+        drop(self);
+        Self::start_at(address, &[])
+    }
+
+    fn start_at(address: SocketAddr, options: &[&str]) -> Option<Self> {
         let program = peers::program("redis-server")?;
         let dir = TempDir::new().expect("a temporary directory");
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)));
         let child = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &address.port().to_string()])
             .args(["--save", "", "--dir"])

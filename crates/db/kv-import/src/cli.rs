@@ -3,10 +3,11 @@
 use std::env;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use cli_base::process::{self, DUPLICATE_WINDOW};
 
 use crate::compare::{Repair, Scope, compare, is_before_redis_7};
 use crate::convert::{Converter, Expiry};
@@ -116,6 +117,7 @@ pub async fn run(
             user: args.user.clone().map(Into::into),
             password: password.map(Into::into),
             timeout: args.timeout,
+            shared: Arc::default(),
         },
         spool_dir: args.spool_dir.clone().unwrap_or_else(env::temp_dir),
         report: Report::new(),
@@ -212,13 +214,16 @@ impl Import {
             followed = stream
                 .follow((&mut translator, &mut target), signals.next())
                 .await;
+            if signals.has_hung_up {
+                followed = followed.and(Err(Error::new("the terminal was closed")));
+            }
         }
         let cut_over = async {
             if followed.is_ok() {
                 report.say("cutting over");
                 followed = stream.drain(&mut translator, &mut target).await;
             }
-            drop(stream);
+            stream.close(&mut target).await?;
             let commands = counted(report.progress().done, "command");
             report.say(&format!("applied {commands} after the dump"));
             // Also if the source is lost, because the target may then have the only copy.
@@ -328,24 +333,30 @@ impl Import {
     }
 }
 
-/// SIGINT and SIGTERM.
-struct Signals([Signal; 2]);
+/// The stop signals, without duplicates.
+struct Signals {
+    all: process::Signals,
+    last: Option<Instant>,
+    has_hung_up: bool,
+}
 
 impl Signals {
     fn new() -> Result<Self> {
-        let listen =
-            |kind| signal(kind).map_err(|it| Error::new(format!("cannot handle signals: {it}")));
-        Ok(Self([
-            listen(SignalKind::interrupt())?,
-            listen(SignalKind::terminate())?,
-        ]))
+        Ok(Self {
+            all: process::Signals::new().map_err(|it| Error::new(format!("{it:#}")))?,
+            last: None,
+            has_hung_up: false,
+        })
     }
 
     async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
+        loop {
+            let signal = self.all.next().await;
+            self.has_hung_up = signal == rustix::process::Signal::HUP;
+            if self.last.is_none_or(|it| it.elapsed() > DUPLICATE_WINDOW) {
+                self.last = Some(Instant::now());
+                return;
+            }
         }
     }
 

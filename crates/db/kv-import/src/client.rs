@@ -16,8 +16,9 @@ pub(crate) struct Client {
     pub(crate) endpoint: Endpoint,
     /// The connection and its selected database.
     open: Option<(Connection, u8)>,
-    /// The number of connections that were attempted, which picks the next address.
+    /// The number of connections that were attempted, and the position of the first address.
     attempts: usize,
+    first: usize,
 }
 
 /// The failed attempts at one step.
@@ -43,6 +44,7 @@ impl Client {
             endpoint: endpoint.clone(),
             open: None,
             attempts: 0,
+            first: endpoint.shared.lock().preferred,
         }
     }
 
@@ -58,6 +60,22 @@ impl Client {
         }
     }
 
+    async fn open_next(&mut self) -> Result<Connection> {
+        let Endpoint {
+            addresses, shared, ..
+        } = &self.endpoint;
+        let at = (self.first + self.attempts) % addresses.len();
+        self.attempts += 1;
+        let connection = Connection::open(&self.endpoint, &addresses[at]).await?;
+        let mut shared = shared.lock();
+        if shared.run_id.is_some() && shared.run_id != connection.run_id {
+            // The replica may yet find that this process continues the stream.
+            return Err(connection.peer.transient("it was restarted or replaced"));
+        }
+        shared.preferred = at;
+        Ok(connection)
+    }
+
     /// Sends requests once. After an error the connection is closed.
     pub(crate) async fn attempt(
         &mut self,
@@ -67,10 +85,7 @@ impl Client {
         let (mut connection, selected) = if let Some(open) = self.open.take() {
             open
         } else {
-            let addresses = &self.endpoint.addresses;
-            let address = &addresses[self.attempts % addresses.len()];
-            self.attempts += 1;
-            (Connection::open(&self.endpoint, address).await?, 0)
+            (self.open_next().await?, 0)
         };
         if selected != database {
             connection

@@ -40,6 +40,8 @@ pub(crate) struct Connection {
     pub(crate) peer: Peer,
     /// The bytes that have been received and not consumed.
     pub(crate) input: BytesMut,
+    /// Identifies the server's process.
+    pub(crate) run_id: Option<String>,
     reader: ReadHalf<Box<dyn Socket>>,
     writer: WriteHalf<Box<dyn Socket>>,
 }
@@ -57,7 +59,8 @@ impl Connection {
         let peer = Peer {
             side: endpoint.side,
             address: address.to_owned(),
-            timeout: endpoint.timeout,
+            // A silent server must leave time for the others.
+            timeout: endpoint.timeout / u32::try_from(endpoint.addresses.len()).unwrap_or(1),
         };
         let stream = peer.within(TcpStream::connect(address)).await;
         let stream = stream.map_err(|it| it.with_hint(peer.address_advice()))?;
@@ -68,11 +71,13 @@ impl Connection {
         let mut connection = Self {
             peer,
             input: BytesMut::new(),
+            run_id: None,
             reader,
             writer,
         };
         let greeted = connection.greet(endpoint).await;
         greeted.map_err(|it| it.with_hint(connection.peer.advice()))?;
+        connection.peer.timeout = endpoint.timeout;
         Ok(connection)
     }
 
@@ -83,6 +88,7 @@ impl Connection {
             self.call(request.arg(password.clone())).await?;
         }
         let server = self.call(Request::of("INFO server")).await?;
+        self.run_id = info(&server, "run_id");
         match (endpoint.side, info(&server, "kontiki_version")) {
             (Side::Source, None) => self.allow_reads(&server).await,
             (Side::Source, Some(_)) => Err(self.peer.error("it is a Kontiki node, not Redis")),

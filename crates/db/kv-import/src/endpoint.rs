@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use listen::{Demand, Tls};
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use rustls_platform_verifier::BuilderVerifierExt;
 use url::Url;
@@ -29,6 +30,17 @@ pub(crate) struct Endpoint {
     pub(crate) password: Option<Vec<u8>>,
     /// The longest wait for the server, and the time for which failed attempts are repeated.
     pub(crate) timeout: Duration,
+    pub(crate) shared: Arc<Mutex<Shared>>,
+}
+
+/// What the connections to one side have learned.
+#[derive(Default)]
+pub(crate) struct Shared {
+    /// The position of the address that answered last.
+    pub(crate) preferred: usize,
+    /// The `run_id` of the source process whose replication stream is followed. Any other may have
+    /// lost its data, so nothing is read from it.
+    pub(crate) run_id: Option<String>,
 }
 
 #[derive(Clone)]
@@ -104,6 +116,7 @@ impl Endpoint {
             user: Some(decode(url.username())).filter(|it| !it.is_empty()),
             password: url.password().map(decode),
             timeout,
+            shared: Arc::default(),
         })
     }
 }

@@ -4,15 +4,18 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::iter;
 use resp::Value;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 
 use crate::client::Client;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Side};
 use crate::error::{Error, Result};
-use crate::request::{Request, error_of, is_too_large, page};
+use crate::request::{Request, error_of, is_too_large, page, unsigned};
 
 /// The keys that are visited at once. Each may have a value or a page in memory.
 const VISITORS_MAX: usize = 128;
+
+/// Redis counts unsent replies towards `maxmemory`, and evicts keys to make room for them.
+const BYTES_IN_FLIGHT_MAX: u32 = 2 << 20;
 
 pub(crate) const SCAN_COUNT: usize = 2_000;
 const PIPELINE_MAX: usize = 1_024;
@@ -20,20 +23,41 @@ const PIPELINE_MAX: usize = 1_024;
 type Job = (Request, oneshot::Sender<Result<Value>>);
 
 /// One database of one server, for idempotent commands.
-pub(crate) struct Keys(mpsc::Sender<Job>);
+pub(crate) struct Keys {
+    jobs: mpsc::Sender<Job>,
+    side: Side,
+    /// Bytes of strings in flight.
+    budget: Semaphore,
+}
 
 impl Keys {
     pub(crate) fn open(endpoint: &Endpoint, database: u8) -> Self {
         let (sender, jobs) = mpsc::channel(PIPELINE_MAX);
         tokio::spawn(serve(Client::new(endpoint), database, jobs));
-        Self(sender)
+        Self {
+            jobs: sender,
+            side: endpoint.side,
+            budget: Semaphore::new(BYTES_IN_FLIGHT_MAX as usize),
+        }
+    }
+
+    /// Waits until a string may be read.
+    pub(crate) async fn reserve(&self, key: &Bytes) -> Result<Option<SemaphorePermit<'_>>> {
+        let length = unsigned(&self.reply(Request::of("STRLEN").key(key)).await?);
+        let bytes = u32::try_from(length.unwrap_or(0)).unwrap_or(u32::MAX);
+        let reserved = self.budget.acquire_many(bytes.min(BYTES_IN_FLIGHT_MAX));
+        // It is never closed.
+        Ok(reserved.await.ok())
     }
 
     /// The reply, which may be an error.
     pub(crate) async fn reply(&self, request: Request) -> Result<Value> {
         let stopped = || Error::new("the connection's task has stopped");
         let (done, reply) = oneshot::channel();
-        self.0.send((request, done)).await.map_err(|_| stopped())?;
+        self.jobs
+            .send((request, done))
+            .await
+            .map_err(|_| stopped())?;
         reply.await.map_err(|_| stopped())?
     }
 
@@ -49,6 +73,11 @@ impl Keys {
 
     /// Calls `visit` at least once for every key that exists throughout.
     pub(crate) async fn for_each(&self, visit: impl AsyncFn(Bytes) -> Result) -> Result {
+        // A node scans the keys of all databases, also for an empty one.
+        if self.side == Side::Target && self.call(Request::of("DBSIZE")).await? == Value::Integer(0)
+        {
+            return Ok(());
+        }
         let mut next = Some(Bytes::from("0"));
         while let Some(cursor) = next {
             let request = Request::of("SCAN").arg(cursor).arg("COUNT");

@@ -38,6 +38,8 @@ pub(crate) struct Stream {
     decoded: u64,
     applied: watch::Sender<u64>,
     plan: Plan,
+    /// The writes of the plan that precede an open transaction.
+    complete: usize,
     /// `input` has no complete command.
     is_drained: bool,
     _receiver: JoinSet<()>,
@@ -67,6 +69,7 @@ impl Stream {
             decoded: offset,
             applied,
             plan: Plan::default(),
+            complete: 0,
             is_drained: false,
             _receiver: receiver,
         };
@@ -102,6 +105,11 @@ impl Stream {
     ) -> Result {
         let reply = self.source.call(0, Request::of("INFO replication")).await;
         let end = reply.and_then(|reply| {
+            if info(&reply, "master_link_status").is_some_and(|it| it != "up") {
+                return Err(Error::new(
+                    "the source is a replica that has lost its primary",
+                ));
+            }
             let offset = info(&reply, "master_repl_offset").and_then(|it| it.parse().ok());
             offset.ok_or_else(|| Error::new("the source's INFO has no master_repl_offset"))
         });
@@ -119,6 +127,15 @@ impl Stream {
         }
     }
 
+    /// Ends the stream. If it broke off inside a transaction, applies the writes before that.
+    pub(crate) async fn close(mut self, target: &mut Target) -> Result {
+        let mut plan = take(&mut self.plan);
+        plan.writes.truncate(self.complete);
+        self.report.progress().done += plan.writes.len() as u64;
+        drop(self);
+        target.apply(plan).await
+    }
+
     /// Waits until there may be a command to decode. It is safe to cancel.
     async fn fill(&mut self) -> Result {
         if self.is_drained {
@@ -133,6 +150,9 @@ impl Stream {
         while !is_full && let Some(request) = self.next_command()? {
             translator.translate(request, now_ms, &mut self.plan);
             let is_open = translator.is_in_transaction;
+            if !is_open {
+                self.complete = self.plan.writes.len();
+            }
             is_full = self
                 .plan
                 .is_full(if is_open { TRANSACTION_FACTOR } else { 1 });
@@ -140,6 +160,7 @@ impl Stream {
         self.is_drained = !is_full;
         if is_full || !translator.is_in_transaction {
             let count = self.plan.writes.len() as u64;
+            self.complete = 0;
             target.apply(take(&mut self.plan)).await?;
             self.applied.send_replace(self.decoded);
             let mut progress = self.report.progress();

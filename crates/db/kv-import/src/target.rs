@@ -29,6 +29,13 @@ const TRANSACTION_BYTES_AIM: usize = 8 << 20;
 /// Commands on whole databases. They would affect the marker, so they get an idempotency token.
 const WIDE: [&str; 3] = ["FLUSHALL", "FLUSHDB", "SWAPDB"];
 
+/// Commands that change nothing if their own reply is too large. For any other, that error comes
+/// from the transaction's total, and the write has run.
+const POPS: [&str; 4] = ["LPOP", "RPOP", "ZPOPMIN", "ZPOPMAX"];
+
+/// A node closes the connection on a request with more arguments.
+const ARGUMENTS_MAX: usize = 1 << 20;
+
 /// Commands that a transaction cannot contain. They are safe to repeat.
 const CODE: [&str; 2] = ["FUNCTION", "SCRIPT"];
 
@@ -120,6 +127,14 @@ impl Target {
             let is_alone = request.has(0, &WIDE) || request.has(0, &CODE);
             if request.0.iter().map(Bytes::len).sum::<usize>() > BATCH_BYTES_MAX {
                 self.lose(database, &request, "the command exceeds 16 MiB");
+                continue;
+            }
+            if request.0.len() > ARGUMENTS_MAX {
+                self.lose(
+                    database,
+                    &request,
+                    "the command has over 1,048,576 arguments",
+                );
                 continue;
             }
             let is_full = self.waiting_bytes + bytes > TRANSACTION_BYTES_AIM
@@ -217,7 +232,8 @@ impl Target {
     fn accepted(&self, database: u8, requests: Vec<Request>, replies: &[Value]) -> Vec<Request> {
         let pairs = requests.into_iter().zip(replies);
         let accepted = pairs.filter_map(|(request, reply)| {
-            let Some(text) = error_of(reply).filter(|_| !is_too_large(reply)) else {
+            let has_run = is_too_large(reply) && !(request.has(0, &POPS) && request.0.len() > 2);
+            let Some(text) = error_of(reply).filter(|_| !has_run) else {
                 return Some(request);
             };
             self.lose(database, &request, &text);

@@ -221,15 +221,6 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "",
     },
     Layer {
-        name: "kv-import",
-        // A RESP client of the source and the target. `rustls-platform-verifier` trusts a hosted
-        // Redis.
-        uses: "bytes clap futures-util indicatif kv-core listen memchr parking_lot \
-            percent-encoding rdb resp ring rustls rustls-platform-verifier stdx tempfile \
-            thiserror tokio tokio-rustls url",
-        tests_use: "",
-    },
-    Layer {
         name: "kv-node",
         uses: "accounts base64 bytes crc32c engine exposition files group-core hex kv-commands \
             kv-core \
@@ -380,6 +371,15 @@ pub(super) const LAYERS: &[Layer] = &[
         name: "cli-base",
         uses: "anyhow clap indicatif kv-client listen monitor rustix serde_json stdx tokio toml \
             tracing tracing-subscriber",
+        tests_use: "",
+    },
+    Layer {
+        name: "kv-import",
+        // A RESP client of the source and the target. `rustls-platform-verifier` trusts a hosted
+        // Redis.
+        uses: "bytes clap cli-base futures-util indicatif kv-core listen memchr parking_lot \
+            percent-encoding rdb resp ring rustix rustls rustls-platform-verifier stdx tempfile \
+            thiserror tokio tokio-rustls url",
         tests_use: "",
     },
     Layer {

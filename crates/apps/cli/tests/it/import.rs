@@ -308,6 +308,45 @@ fn a_source_that_cannot_continue_leaves_the_copy_usable() {
 }
 
 #[test]
+fn a_source_that_restarts_empty_at_the_cut_over_deletes_nothing() {
+    let Some(redis) = Redis::start_with(&DISKLESS) else {
+        return;
+    };
+    let dir = Workdir::new();
+    let cluster = Cluster::start(&dir.path("cluster"), 1);
+    let mut client = Client::of(cluster.resp_url(0));
+    let line = format!("import redis://{} {}", redis.address(), target(&cluster));
+    let mut import = dir.start(&format!("{line} --timeout 10s"), "import.log");
+    import.wait_for_line("following").unwrap();
+    // This command makes the comparison repair all keys.
+    Client::of_redis(&redis).run("ZADD z 0 a 0 b|ZREMRANGEBYLEX z - [a|SET kept v");
+    client.wait_for("GET kept", "v");
+    // The importer must see the signal before it notices the restart.
+    import.signal(Signal::STOP);
+    let _restarted = redis.restart_empty();
+    import.signal(Signal::INT);
+    import.signal(Signal::CONT);
+    assert_eq!(import.wait(), Some(2), "{}", dir.read("import.log"));
+    assert_eq!(client.run("DBSIZE"), "2");
+}
+
+#[test]
+fn a_closed_terminal_ends_the_import_with_true_expiry_times() {
+    let Some(redis) = Redis::start_with(&DISKLESS) else {
+        return;
+    };
+    let dir = Workdir::new();
+    let cluster = Cluster::start(&dir.path("cluster"), 1);
+    Client::of_redis(&redis).run("SET session v EX 9000");
+    let mut import = follow(&dir, &redis, &cluster);
+    import.signal(Signal::HUP);
+    assert_eq!(import.wait(), Some(2), "{}", dir.read("import.log"));
+    let mut client = Client::of(cluster.resp_url(0));
+    assert_eq!(client.run("KEYS *"), "session");
+    assert!(client.run("TTL session").parse::<u64>().unwrap() < 9_060);
+}
+
+#[test]
 fn both_sides_may_need_tls_and_a_password() {
     let dir = Workdir::new();
     let certificates = Certificates::new(&dir.path(""), "pki");

@@ -59,6 +59,8 @@ impl Pair<'_> {
     }
 
     async fn strings(&self) -> Checked {
+        let reserved = self.source.reserve(self.key).await;
+        let _reserved = reserved.map_err(Mismatch::Failed)?;
         let (theirs, ours) = self.both(self.on_key("GET")).await?;
         let is_sketch = |it: &Value| string(it).starts_with(b"HYLL");
         if theirs != ours && is_sketch(&theirs) && is_sketch(&ours) {
