@@ -10,6 +10,7 @@
 mod functions;
 mod host;
 mod job;
+mod outages;
 mod registry;
 mod round;
 mod scripts;
@@ -61,6 +62,26 @@ impl Frontend {
         self: &Arc<Self>,
         work: Work,
     ) -> Result<Outcome, CommandError> {
+        let (database, mut outcome) = (self.handle.database(), self.submit(work).await?);
+        while let Some((work, key)) = outcome.postponed.take() {
+            match self.executor.outages.wait(database, &key).await {
+                Ok(()) => outcome = self.submit(work).await?,
+                // The other scripts may need other groups.
+                Err(error) if matches!(work, Work::Pipeline(..)) => outcome.push_error(&error),
+                Err(error) => return Err(error),
+            }
+        }
+        if let Some(publishing) = outcome.publishing.take() {
+            publishing.await;
+        } else if !outcome.messages.is_empty() {
+            database
+                .publish(core::mem::take(&mut outcome.messages))
+                .await;
+        }
+        Ok(outcome)
+    }
+
+    async fn submit(self: &Arc<Self>, work: Work) -> Result<Outcome, CommandError> {
         let (done, outcome) = oneshot::channel();
         let job = Job {
             frontend: Arc::clone(self),
@@ -74,12 +95,7 @@ impl Frontend {
         };
         let sender = self.executor.sender()?;
         sender.send(job).await.map_err(|_| STOPPED)?;
-        let mut outcome = outcome.await.map_err(|_| CommandError::UNKNOWN)??;
-        if !outcome.messages.is_empty() {
-            let messages = core::mem::take(&mut outcome.messages);
-            self.handle.database().publish(messages).await;
-        }
-        Ok(outcome)
+        outcome.await.map_err(|_| CommandError::UNKNOWN)?
     }
 
     /// Runs a batch of one command, whichever groups its keys are in.

@@ -256,7 +256,7 @@ impl Writer<'_> {
     fn array_length(&self, table: &Table) -> Result<Option<usize>> {
         let (mut count, mut length) = (0usize, 0);
         for pair in table.pairs::<Value, Value>() {
-            let Some(index) = pair?.0.as_usize().filter(|it| *it > 0) else {
+            let Some(index) = pair?.0.as_usize().filter(|it| (1..=INT_MAX).contains(it)) else {
                 return Ok(None);
             };
             self.budget.spend(1)?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::{
     FRAMING_BYTES, Interrupt, OVERLAY_BYTES_MAX, OptimisticCommand, Overlay, Source, value_bytes,
@@ -14,7 +14,7 @@ use crate::listing::{ListPage, ListQuery};
 use crate::reply::{Reply, Seen};
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
-use crate::table::{Record, Table};
+use crate::table::{Patch, Record, Table};
 use crate::time::ClusterTime;
 use crate::transaction::{Compare, Transaction};
 use crate::value::{Kind, Meta};
@@ -214,6 +214,21 @@ impl Table for OverlayTable<'_> {
         };
         let meta = self.convert(key, meta, -1);
         self.write(at, Some((meta, Bytes::copy_from_slice(value))));
+        Ok(())
+    }
+
+    fn patch(&mut self, key: &[u8], meta: Meta, patch: Patch<'_>) -> Result<(), Interrupt> {
+        let (at, meta) = (self.open(key)?, self.convert(key, meta, -1));
+        let entry = self.overlay.change(at);
+        let old = entry.record.as_mut().map(|it| core::mem::take(&mut it.1));
+        // It is copied only while the savepoint shares it.
+        let mut value = BytesMut::from(old.unwrap_or_default());
+        if entry.is_dirty {
+            self.overlay.size.bytes -= value.len();
+        }
+        value.resize(patch.length, 0);
+        patch.write(&mut value);
+        self.write(at, Some((meta, value.freeze())));
         Ok(())
     }
 

@@ -271,6 +271,13 @@ impl Database {
         self.home.run_bulk_read(read).await
     }
 
+    /// The group that has a key, as far as this node knows; `None` if there has only been one.
+    #[must_use]
+    pub fn group_of(&self, key: &[u8]) -> Option<GroupId> {
+        let known = self.home.node().shards.known()?;
+        Some(known.at(0).holder(kv_core::hash_slot(key)))
+    }
+
     /// Runs a batch in one group, without routing.
     ///
     /// # Errors

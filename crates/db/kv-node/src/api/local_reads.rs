@@ -3,7 +3,7 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use engine::EngineError;
-use kv_core::{Command, Reply, hash_slot};
+use kv_core::{Command, Reply};
 use stdx::GroupId;
 
 use crate::api::Database;
@@ -29,11 +29,9 @@ impl LocalReads {
         database: &Database,
         command: &Command<'_>,
     ) -> Result<Option<Reply>, EngineError> {
-        let known = database.home.node().shards.known();
-        let Some((known, key)) = known.zip(command.first_key()) else {
+        let Some(group) = command.first_key().and_then(|key| database.group_of(key)) else {
             return Ok(None);
         };
-        let group = known.at(0).holder(hash_slot(key));
         let replica = match self.replicas.entry(group) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(match database.home.near(group) {

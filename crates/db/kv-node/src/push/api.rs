@@ -43,12 +43,16 @@ impl Database {
                 bytes += size_of::<Message>() + message.channel.len() + message.payload.len();
                 piece.push(message);
             }
-            let responses = self.ask_peers(&Request::Publish(piece.clone()));
-            let local = piece.into_iter().map(|it| self.broker().deliver(it, None));
-            let local = local.collect();
-            counts.extend(sum(local, responses).await);
+            counts.extend(self.publish_now(piece).await);
         }
         counts
+    }
+
+    /// As [`Self::publish`] for at most about a megabyte, which is sent before this returns.
+    pub fn publish_now(&self, piece: Vec<Message>) -> impl Future<Output = Vec<u64>> + use<> {
+        let responses = self.ask_peers(&Request::Publish(piece.clone()));
+        let local = piece.into_iter().map(|it| self.broker().deliver(it, None));
+        sum(local.collect(), responses)
     }
 
     /// The channels or patterns that match a pattern and have a subscriber on any node.

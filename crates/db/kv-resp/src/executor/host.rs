@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kv_commands::databases::{number, qualify};
 use kv_commands::{
     Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, write_reply,
@@ -13,7 +13,7 @@ use kv_core::collections::Op;
 use kv_core::database::split;
 use kv_core::overlay::{Interrupt, Overlay, Source};
 use kv_core::view::key_only;
-use kv_core::{Batch, Reply, SlotSet, glob_match};
+use kv_core::{Batch, Reply, ReplyError, SlotSet, glob_match};
 use kv_node::api::LocalReads;
 use kv_node::push::{Kind, Message};
 use kv_script::Abort;
@@ -45,6 +45,8 @@ const IN_A_ROUND: &str = "requests run only during a round";
 pub(super) enum Stop {
     /// It must run again.
     Conflict,
+    /// It must run again once the group of this key has a leader.
+    Postponed(Bytes),
     /// It is answered with this error.
     Failed(CommandError),
 }
@@ -65,7 +67,7 @@ pub(super) struct Node {
     pub(super) runtime: Rc<Runtime>,
     reads: LocalReads,
     /// Why the last read failed.
-    failure: Option<CommandError>,
+    failure: Option<Stop>,
 }
 
 impl Node {
@@ -105,7 +107,10 @@ impl Node {
     fn stop(&mut self, interrupt: Interrupt) -> Stop {
         Stop::Failed(match interrupt {
             Interrupt::Conflict => return Stop::Conflict,
-            Interrupt::Unavailable => self.failure.take().unwrap_or(CommandError::NO_REPLY),
+            Interrupt::Unavailable => match self.failure.take() {
+                Some(stop) => return stop,
+                None => CommandError::NO_REPLY,
+            },
             Interrupt::TooLarge => CommandError::fixed(
                 "ERR a script or cross-shard command may write 16 MiB, read 256 MiB, and use \
                  65,536 keys and pages; nothing was written",
@@ -120,8 +125,20 @@ impl Node {
 
 impl Source for Node {
     fn read(&mut self, command: &kv_core::Command<'_>) -> Option<Reply> {
-        let reply = self.read_nearby(command);
-        reply.map_err(|error| self.failure = Some(error)).ok()
+        let (frontend, key) = (&self.frontend, command.first_key().unwrap_or_default());
+        if (frontend.executor.outages).covers(frontend.handle.database(), key) {
+            self.failure = Some(Stop::Postponed(Bytes::copy_from_slice(key)));
+            return None;
+        }
+        let error = match self.read_nearby(command) {
+            Ok(reply) => return Some(reply),
+            Err(error) => error,
+        };
+        if error.text() == CommandError::NO_LEADER.text() {
+            (self.frontend.executor.outages).add(self.frontend.handle.database(), key);
+        }
+        self.failure = Some(error.into());
+        None
     }
 }
 
@@ -225,7 +242,10 @@ impl Host {
                 }
                 Err(error) => Err(error),
             },
-            Handler::Listing(parse) => parse(request).and_then(|it| self.list(it, spec.name, out)),
+            Handler::Listing(parse) => match parse(request) {
+                Ok(listing) => self.list(listing, spec.name, out)?,
+                Err(error) => Err(error),
+            },
             Handler::Local if spec.name == "select" => number(&request[1]).map(|database| {
                 self.database = database;
                 out.ok();
@@ -264,12 +284,9 @@ impl Host {
     }
 
     /// Lists the committed keys, with the overlay's changes. The commit does not validate this.
-    fn list(
-        &self,
-        listing: Listing,
-        name: &str,
-        out: &mut Encoder<'_>,
-    ) -> Result<(), CommandError> {
+    ///
+    /// A group that cannot answer stops the work: its error says that nothing was executed.
+    fn list(&self, listing: Listing, name: &str, out: &mut Encoder<'_>) -> Ran {
         let listing = listing.in_database(self.database);
         let mut walk = listing.walk(SlotSet::all(), Method::OneRead, random::number());
         let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
@@ -277,6 +294,9 @@ impl Host {
         let written = self.overlay.written_keys();
         let written = written.filter(|it| split(it.0).0 == self.database);
         match &mut reply {
+            Reply::Error(error) if *error != ReplyError::AnswerTooLarge => {
+                return Err(CommandError::of_reply(*error, name).into());
+            }
             Reply::Listing(page) => {
                 let written = written.map(|(key, kind, _)| (key, kind));
                 let written: BTreeMap<_, _> = written.collect();
@@ -304,9 +324,11 @@ impl Host {
         }
         let permissions = self.node().frontend.handle.admission().permissions();
         let is_visible = permissions.listable(self.caller().user.as_deref(), name);
-        walk.feed(&reply, &is_visible)?;
+        if let Err(error) = walk.feed(&reply, &is_visible) {
+            return Ok(Err(error));
+        }
         walk.write(out);
-        Ok(())
+        Ok(Ok(()))
     }
 
     /// A script's request with the keys of the selected database; `None` if it stays as it is.
@@ -395,6 +417,10 @@ impl kv_script::Host for Host {
             return None;
         };
         let user = self.caller().user.as_deref();
+        if !command.spec.accepts(request.len()) {
+            // Its keys and channels cannot be found.
+            return user.filter(|it| it.is_unrestricted()).map(|_| true);
+        }
         Some(user.is_some_and(|user| allows(frontend, user, command, &request).is_ok()))
     }
 }

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use kv_core::{Batch, Command, Reply};
 use kv_node::accounts::Known;
 use kv_node::push::Message;
 use kv_script::KillSwitch;
 use parking_lot::Mutex;
-use resp::Protocol;
+use resp::{Encoder, Protocol};
 use tokio::sync::{mpsc, oneshot};
 
+use super::outages::Outages;
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::session::Frontend;
@@ -21,6 +23,7 @@ use crate::session::Frontend;
 pub(crate) struct Executor {
     pub(super) jobs: Mutex<Option<mpsc::Sender<Job>>>,
     pub(crate) switch: KillSwitch,
+    pub(super) outages: Outages,
 }
 
 /// The client on whose behalf requests run.
@@ -50,8 +53,20 @@ pub(crate) struct Outcome {
     pub(crate) is_discarded: bool,
     /// The replies to [`Work::Commands`].
     pub(crate) replies: Vec<Reply>,
-    /// The messages that scripts have published.
+    /// The messages of scripts that have yet to be published.
     pub(super) messages: Vec<Message>,
+    /// Ready when those that were published in the order of the commit have been delivered.
+    pub(super) publishing: Option<BoxFuture<'static, Vec<u64>>>,
+    /// The work has not run, because the group of this key has no leader.
+    pub(super) postponed: Option<(Work, Bytes)>,
+}
+
+impl Outcome {
+    pub(super) fn push_error(&mut self, error: &CommandError) {
+        let mut reply = BytesMut::new();
+        Encoder::new(&mut reply, Protocol::Resp2).error(error.text());
+        self.encoded.push(Some(reply));
+    }
 }
 
 pub(super) struct Job {

@@ -15,6 +15,7 @@ use kv_core::overlay::{Commit, Overlay};
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::Database;
 use kv_node::node::Feature;
+use kv_node::push::Message;
 use kv_script::KillSwitch;
 use resp::{Decoder, Encoder, Request};
 use tokio::runtime::{Builder, Runtime};
@@ -32,6 +33,9 @@ use crate::{limits, random};
 /// A round takes no further job or pipelined script after this time, or this many bytes of writes.
 const ROUND_TIME_AIM: Duration = Duration::from_millis(20);
 const ROUND_BYTES_AIM: usize = 256 << 10;
+
+/// A job with more bytes of messages is left to its connection, which sends them in pieces.
+const ORDERED_BYTES_MAX: usize = 1 << 20;
 
 /// The keys that one round fetches in advance, and their bytes.
 const PRELOADED_MAX: (usize, usize) = (4_096, 1 << 20);
@@ -143,7 +147,7 @@ impl Rounds {
             ran.push((job, result));
         }
         self.commit(database, &mut ran, &mut reserved);
-        self.finish(ran);
+        self.finish(database, ran);
     }
 
     /// Commits the round, and corrects the results of the jobs whose transaction failed.
@@ -190,11 +194,23 @@ impl Rounds {
     }
 
     /// Answers jobs, or queues them again.
-    fn finish(&mut self, ran: Vec<Attempt>) {
+    fn finish(&mut self, database: &Database, mut ran: Vec<Attempt>) {
+        // Here, because the connections would publish them in any order.
+        for outcome in ran.iter_mut().flat_map(|it| &mut it.1) {
+            let bytes = |it: &Message| size_of::<Message>() + it.channel.len() + it.payload.len();
+            if (1..=ORDERED_BYTES_MAX).contains(&outcome.messages.iter().map(bytes).sum()) {
+                let messages = core::mem::take(&mut outcome.messages);
+                outcome.publishing = Some(Box::pin(database.publish_now(messages)));
+            }
+        }
         for (mut job, result) in ran.into_iter().rev() {
             let result = match result {
                 Ok(outcome) => Ok(outcome),
                 Err(Stop::Failed(error)) => Err(error),
+                Err(Stop::Postponed(key)) => Ok(Outcome {
+                    postponed: Some((job.work, key)),
+                    ..Outcome::default()
+                }),
                 Err(Stop::Conflict) => {
                     let since = job.retried_since.get_or_insert_with(Instant::now);
                     if since.elapsed() < RETRY_TIME_MAX {
@@ -264,7 +280,8 @@ impl Rounds {
                 }
             }
         }
-        keys.retain(|key| kv_commands::arguments::is_key(key));
+        let (outages, database) = (&frontend.executor.outages, frontend.handle.database());
+        keys.retain(|key| kv_commands::arguments::is_key(key) && !outages.covers(database, key));
         let (keys, mut batch) = (bounded(keys.into_iter(), PRELOADED_MAX), Batch::new());
         keys.iter().for_each(|key| batch.push(&Overlay::fetch(key)));
         let fetching = frontend.handle.database().execute(batch);
@@ -300,13 +317,9 @@ impl Rounds {
             // The connection submits the rest of a pipeline again, but only after a conflict.
             match stop {
                 _ if !matches!(job.work, Work::Pipeline(..)) => return Err(stop),
-                Stop::Conflict if outcome.encoded.is_empty() => return Err(stop),
-                Stop::Conflict => {}
-                Stop::Failed(error) => {
-                    let mut reply = BytesMut::new();
-                    Encoder::new(&mut reply, resp::Protocol::Resp2).error(error.text());
-                    outcome.encoded.push(Some(reply));
-                }
+                Stop::Failed(error) => outcome.push_error(&error),
+                _ if outcome.encoded.is_empty() => return Err(stop),
+                Stop::Conflict | Stop::Postponed(_) => {}
             }
         }
         outcome.messages.append(&mut host.messages);

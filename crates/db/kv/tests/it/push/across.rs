@@ -1,5 +1,7 @@
 //! Scripts and renames whose keys are in several groups.
 
+use core::time::Duration;
+
 use super::Site;
 use crate::cluster::n;
 
@@ -41,5 +43,59 @@ async fn a_script_sees_the_latest_pages_of_every_group() {
         let count = 200 * round;
         let expected = format!("[{count} {count} {count}]");
         assert_eq!(reader.retry(&script).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_of_a_group_without_a_quorum_hold_up_no_others() {
+    let mut site = Site::sharded().await;
+    let [a, _, c] = site.key_per_group().await;
+    let set = |key: &str| format!("EVAL return(redis.call('set',KEYS[1],7)) 1 {key}");
+    site.kill(n(1));
+    let mut config = site.cluster.config(n(1));
+    config.leader_wait = Duration::from_secs(2);
+    let node = site.cluster.try_start_with(config).await.unwrap();
+    site.cluster.nodes.insert(n(1), node);
+    site.listen(n(1));
+    // The third group has only two replicas.
+    site.kill(n(3));
+    let mut client = site.connect(n(1)).await;
+    assert_eq!(client.retry(&set(&a)).await, "OK");
+    // While its leader's lease lasts, a script could still propose a write, with an unknown outcome.
+    client.until(&format!("GET {c}"), "-CLUSTERDOWN").await;
+    // Served one by one, these would take longer than the deadline of the next reply.
+    let mut waiting = Vec::new();
+    for _ in 0..100 {
+        let mut other = site.connect(n(1)).await;
+        other.send(&set(&c)).await;
+        waiting.push(other);
+    }
+    assert_eq!(client.retry(&set(&a)).await, "OK");
+    for other in &mut waiting {
+        let reply = other.next().await;
+        assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
+    }
+    // The reply says that nothing was executed.
+    let listing = format!("EVAL redis.call('incr',KEYS[1]);redis.call('keys','*') 1 {a}");
+    assert!(client.call(&listing).await.starts_with("-CLUSTERDOWN"));
+    assert_eq!(client.retry(&format!("GET {a}")).await, "7");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_scripts_of_one_node_publish_in_the_order_of_their_commits() {
+    const COUNT: usize = 40;
+    let site = Site::of(1).await;
+    let mut subscriber = site.connect(n(1)).await;
+    subscriber.call("SUBSCRIBE counts").await;
+    let mut clients = Vec::new();
+    for _ in 0..COUNT {
+        clients.push(site.connect(n(1)).await);
+    }
+    for client in &mut clients {
+        let script = "EVAL redis.call('publish','counts',redis.call('incr','n')) 0";
+        client.send(script).await;
+    }
+    for count in 1..=COUNT {
+        assert_eq!(subscriber.next().await, format!("[message counts {count}]"));
     }
 }
