@@ -81,7 +81,7 @@ async fn drain(
     signals: &mut Signals,
 ) -> Result<Delivery> {
     let mut closing = std::pin::pin!(closing);
-    let mut asked = std::pin::pin!(signals.asked());
+    let mut asked = std::pin::pin!(signals.insisted());
     let mut said = false;
     loop {
         tokio::select! {

@@ -14,14 +14,17 @@ use cli_base::note;
 use cli_base::process::Signals;
 use indicatif::ProgressBar;
 use lsp::{ConnError, ConnId, Server};
+use tokio::task::coop::consume_budget;
 
 use super::ending::{self, Delivery};
 use super::send::{Header, Receipt, print_rate, progress};
 use super::{ListenArgs, ProtocolArgs, counted};
 
-/// The limit on messages still printed after Ctrl-C. They were acknowledged, so their senders
-/// consider them delivered.
-const LEFT_MESSAGES_MAX: usize = 4_096;
+/// The limit on bytes still printed after Ctrl-C, twice the receive window. They were acknowledged,
+/// so their senders consider them delivered.
+const LEFT_BYTES_MAX: usize = 8 << 20;
+
+const UNCONFIRMED: &str = "the file is stored, but its sender may not know it";
 
 /// Receive a file from `kontiki lsp send`, or print every message as a line.
 ///
@@ -75,28 +78,41 @@ async fn lines(server: &Server, signals: &mut Signals) -> Result<ExitCode> {
         ended = print_lines(server, &mut printed) => ended?,
         () = signals.asked() => {}
     }
-    let mut left = 0;
-    while left < LEFT_MESSAGES_MAX
-        && let Some((id, message)) = server.try_read()?
-    {
-        printed.take(server, id, message).await?;
-        left += 1;
-    }
-    let delivery = ending::close_server(server, printed.clients.into_keys(), signals).await?;
-    let more = if left < LEFT_MESSAGES_MAX {
-        ""
-    } else {
-        "; more were in flight, and are lost"
+    let is_complete = tokio::select! {
+        ended = print_backlog(server, &mut printed) => ended?,
+        () = signals.insisted() => false,
     };
-    note!("received {}{more}", counted(printed.messages));
+    let delivery = ending::close_server(server, printed.clients.into_keys(), signals).await?;
+    let received = counted(printed.messages);
+    ensure!(
+        is_complete,
+        "received {received}; more were in flight, and are lost"
+    );
+    note!("received {received}");
     Ok(delivery.code())
 }
 
 async fn print_lines(server: &Server, printed: &mut Printed) -> Result<()> {
     loop {
+        // A backlog never waits, so a signal would never be seen.
+        consume_budget().await;
         let (id, message) = server.read().await?;
         printed.take(server, id, message).await?;
     }
+}
+
+/// Returns false if it stopped at the limit.
+async fn print_backlog(server: &Server, printed: &mut Printed) -> Result<bool> {
+    let mut bytes = 0;
+    while bytes < LEFT_BYTES_MAX {
+        consume_budget().await;
+        let Some((id, message)) = server.try_read()? else {
+            return Ok(true);
+        };
+        bytes += 1 + message.as_ref().map_or(0, Bytes::len);
+        printed.take(server, id, message).await?;
+    }
+    Ok(false)
 }
 
 /// Counts of the printed messages.
@@ -183,7 +199,7 @@ async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<Exi
     };
     stored?;
     if delivery? != Delivery::Whole {
-        note!("the file is stored, but its sender may not know it");
+        note!("{UNCONFIRMED}");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -197,10 +213,12 @@ async fn receive_file(
     arriving: &mut Option<Arriving>,
 ) -> Result<()> {
     loop {
+        // A backlog never waits, so a signal would never be seen.
+        consume_budget().await;
         let (id, message) = server.read().await?;
         match (&mut *arriving, message) {
             (None, Ok(first)) => match header(&first) {
-                Ok(header) => match begin(id, &header, temporary) {
+                Ok(header) => match begin(id, &header, temporary, path) {
                     Ok(file) => *arriving = Some(file),
                     Err(error) => {
                         refuse(server, id, &format!("{error:#}")).await?;
@@ -230,9 +248,12 @@ async fn receive_file(
                     why: format!("{error:#}"),
                 },
             };
-            server
+            let told = server
                 .write(from, serde_json::to_vec(&receipt)?.into())
-                .await?;
+                .await;
+            if told.is_err() && stored.is_ok() {
+                note!("{UNCONFIRMED}");
+            }
             return stored;
         }
     }
@@ -249,10 +270,16 @@ fn header(first: &Bytes) -> Result<Header> {
     Ok(header)
 }
 
-fn begin(from: ConnId, header: &Header, temporary: &Path) -> Result<Arriving> {
+fn begin(from: ConnId, header: &Header, temporary: &Path, path: &Path) -> Result<Arriving> {
+    let name = || temporary.display().to_string();
+    let file = File::create_new(temporary).with_context(name)?;
+    if let Ok(replaced) = path.metadata() {
+        file.set_permissions(replaced.permissions())
+            .with_context(name)?;
+    }
     Ok(Arriving {
         from,
-        file: File::create_new(temporary).with_context(|| temporary.display().to_string())?,
+        file,
         bytes: 0,
         expected: header.bytes,
         bar: progress(header.bytes, "receiving")?,

@@ -223,28 +223,41 @@ pub(super) fn print_rate(did: &str, bytes: u64, took: Duration) {
 
 async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
     let mut sent = 0;
-    let interrupted = tokio::select! {
-        ended = send_lines(client, read_lines(io::stdin()), &mut sent) => {
-            ended.with_context(|| {
-                format!("sent {}, the last of which may not have arrived", counted(sent))
-            })?;
-            false
-        }
-        () = signals.asked() => true,
+    let ended = tokio::select! {
+        ended = send_lines(client, read_lines(io::stdin()), &mut sent) => Some(ended),
+        () = signals.asked() => None,
     };
-    let delivery = ending::close(client, signals).await?;
+    let interrupted = ended.is_none();
+    // Also after a bad line: those before it are still queued.
+    let delivery = ending::close(client, signals).await;
+    ended.transpose().with_context(|| {
+        format!(
+            "sent {}, the last of which may not have arrived",
+            counted(sent)
+        )
+    })?;
+    let delivery = delivery?;
     if interrupted || delivery != Delivery::Whole {
         note!("sent {}; {delivery}", counted(sent));
     }
     Ok(delivery.code())
 }
 
+/// More than any message may have, so a line that is cut here is refused.
+const LINE_BYTES_MAX: u64 = 64 << 20;
+
 /// Reads on a separate thread: interactive input may block, and must not delay heartbeats.
 fn read_lines(input: impl Read + Send + 'static) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (lines, queue) = mpsc::channel(64);
     std::thread::spawn(move || {
-        for line in io::BufReader::new(input).split(b'\n') {
-            if lines.blocking_send(line).is_err() {
+        let mut input = io::BufReader::new(input);
+        loop {
+            let mut line = Vec::new();
+            let read = (&mut input)
+                .take(LINE_BYTES_MAX)
+                .read_until(b'\n', &mut line);
+            line.pop_if(|last| *last == b'\n');
+            if matches!(read, Ok(0)) || lines.blocking_send(read.map(|_| line)).is_err() {
                 return;
             }
         }

@@ -16,6 +16,7 @@ use clap::Args;
 use cli_base::address::resolve;
 use cli_base::note;
 use cli_base::process::Signals;
+use rustix::io::Errno;
 use stdx::Prng;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
@@ -28,7 +29,7 @@ use packet::{Direction, Seen};
 
 /// The maximum datagram size.
 const DATAGRAM_BYTES_MAX: usize = 1 << 16;
-/// The limit on concurrent clients. Further ones are not relayed.
+/// The limit on client addresses. Further ones are not relayed.
 const CLIENTS_MAX: usize = 256;
 /// The loss probability is in parts per million.
 const PARTS: u64 = 1_000_000;
@@ -196,6 +197,9 @@ impl Relay {
         }
         let server = Arc::new(Server::reach(&self.server).await?);
         note!("c{number} is {client}");
+        if number == CLIENTS_MAX {
+            note!("that is the last one: packets from further addresses are dropped");
+        }
         for at in 0..server.sockets.len() {
             self.back.spawn(back(
                 (Arc::clone(&server), at),
@@ -237,9 +241,16 @@ async fn back(
                     lock(&timeline).say(number, "the server's port is closed")?;
                 }
             }
+            // The answer of a router to an earlier datagram, such as a probe of the path MTU.
+            Err(error) if is_of_path(&error) => lock(&timeline).say(number, &error.to_string())?,
             Err(error) => return Err(error).context("cannot receive from the server"),
         }
     }
+}
+
+fn is_of_path(error: &io::Error) -> bool {
+    let codes = [Errno::MSGSIZE, Errno::HOSTUNREACH, Errno::NETUNREACH];
+    Errno::from_io_error(error).is_some_and(|code| codes.contains(&code))
 }
 
 fn lock(timeline: &Mutex<Timeline>) -> std::sync::MutexGuard<'_, Timeline> {

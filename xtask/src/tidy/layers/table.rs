@@ -403,8 +403,8 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "lsp-cli",
-        uses: "anyhow bytes clap cli-base hdrhistogram hex indicatif listen lsp lsp-core serde \
-            serde_json stdx tokio",
+        uses: "anyhow bytes clap cli-base hdrhistogram hex indicatif listen lsp lsp-core rustix \
+            serde serde_json stdx tokio",
         tests_use: "",
     },
     Layer {
