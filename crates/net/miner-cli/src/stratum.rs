@@ -5,7 +5,7 @@ mod delivery;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
@@ -28,6 +28,9 @@ const LOG_TARGET: &str = "kontiki::miner::stratum";
 
 /// How long a template or submit command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The least time between jobs on one parent. A session keeps its last eight jobs, and cpuminer works
+/// on one for up to a minute.
+const SAME_PARENT_INTERVAL: Duration = Duration::from_secs(10);
 /// The limit on blocks queued for saving, and for submitting.
 const BLOCKS_MAX: usize = 16;
 const HEADING: &str = "Stratum";
@@ -164,6 +167,7 @@ impl StratumArgs {
         publish: &watch::Sender<Arc<Template>>,
         delivery: &Delivery<'_>,
     ) {
+        let mut published_at = Instant::now();
         loop {
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_secs(self.template_interval.into())) => {}
@@ -172,9 +176,13 @@ impl StratumArgs {
             let refreshed = self.read_template().await.and_then(|json| {
                 if json != known {
                     let template = self.parse(&json)?;
+                    let is_early = published_at.elapsed() < SAME_PARENT_INTERVAL;
+                    if is_early && template.competes_with(&publish.borrow()) {
+                        return Ok(());
+                    }
                     delivery.on_template(&template);
                     publish.send_replace(Arc::new(template));
-                    known = json;
+                    (known, published_at) = (json, Instant::now());
                 }
                 Ok(())
             });

@@ -290,17 +290,23 @@ impl Session {
         {
             return Err((20, "Time out of range"));
         }
-        let version = match params.get(5) {
-            None => job.work.version,
+        let versions = match params.get(5) {
+            None => [job.work.version; 2],
             Some(bits) => {
                 let bits = word(bits).filter(|bits| bits & !self.version_mask == 0);
-                job.work.version & !self.version_mask | bits.ok_or((20, "Invalid version bits"))?
+                let bits = bits.ok_or((20, "Invalid version bits"))?;
+                // BIP 310 replaces the job's bits within the mask; cgminer and ESP-Miner keep them.
+                [job.work.version & !self.version_mask, job.work.version].map(|it| it | bits)
             }
         };
         let mut extranonce = [0; 8];
         extranonce[..4].copy_from_slice(&self.extranonce);
         extranonce[4..].copy_from_slice(&own.to_be_bytes());
-        let header = job.work.header(extranonce, version, time).with_nonce(nonce);
+        let [replaced, kept] =
+            versions.map(|it| job.work.header(extranonce, it, time).with_nonce(nonce));
+        let is_kept =
+            replaced != kept && difficulty_of(kept.hash()) > difficulty_of(replaced.hash());
+        let header = if is_kept { kept } else { replaced };
         let hash = header.hash();
         let is_block = Target::from_bits(job.work.bits).is_ok_and(|target| target.is_met_by(hash));
         if !is_block && difficulty_of(hash) < job.difficulty {

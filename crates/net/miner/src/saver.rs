@@ -11,6 +11,7 @@ use kv::store::{Store, StoreError};
 use miner_core::{JobRecord, Pool};
 use stdx::Instant;
 use tokio::task::JoinSet;
+use tokio::time::timeout_at;
 use tracing::{error, info};
 
 /// The key prefix of job records.
@@ -18,6 +19,9 @@ const PREFIX: &str = "miner/job/";
 
 /// The limit on records in flight to the store.
 const WRITES_MAX: usize = 64;
+
+/// The time for the last writes.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -119,9 +123,18 @@ impl Saver {
 
     /// Flushes the pending writes, and closes the store. Returns the number of records not saved.
     pub(crate) async fn close(mut self) -> Result<usize, StoreError> {
+        // Against an unreachable cluster, each wave of writes would take the client's timeout.
+        let deadline = tokio::time::Instant::now() + CLOSE_TIMEOUT;
+        let mut in_flight = 0;
         for _ in 0..=LAST_TRIES {
+            let count = self.waiting.len().max(1);
             self.start();
-            self.finish().await;
+            if timeout_at(deadline, self.finish()).await.is_err() {
+                error!("cannot save the jobs in time; giving up");
+                self.writing.abort_all();
+                in_flight = count;
+                break;
+            }
         }
         for key in self.waiting.keys() {
             error!(key, "cannot save the job; giving up");
@@ -129,7 +142,7 @@ impl Saver {
         if let Some(store) = self.store {
             store.close().await?;
         }
-        Ok(self.waiting.len())
+        Ok(self.waiting.len().max(in_flight))
     }
 }
 

@@ -229,6 +229,12 @@ impl Template {
         self.height
     }
 
+    /// Whether both have the same parent and target, so that work on either stays valid.
+    #[must_use]
+    pub fn competes_with(&self, other: &Self) -> bool {
+        (self.previous, self.bits) == (other.previous, other.bits)
+    }
+
     /// The second argument of `submitblock` (BIP 22), if the node requires one.
     #[must_use]
     pub fn submission(&self) -> Option<String> {
