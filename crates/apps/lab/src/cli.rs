@@ -179,9 +179,11 @@ pub fn run(args: SimArgs, out: &mut dyn Write) -> Result<Answer, Error> {
         replace(&path, &page).map_err(|error| Error::Write(path.clone(), error))?;
         text += &format!("\nWrote {}. Open it in a browser.\n", path.display());
     }
-    out.write_all(text.as_bytes())?;
-    out.flush()?;
-    Ok(report.answer)
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
+        // The exit code is the verdict, also if nobody reads the text.
+        _ => Ok(report.answer),
+    }
 }
 
 /// The output of a command.

@@ -86,7 +86,7 @@ impl Values {
                 let matches = self.values[state as usize] == *expected;
                 match outcome {
                     Outcome::Refused => (!matches).then_some(state),
-                    Outcome::Unknown if !matches => Some(state),
+                    // One with an unknown outcome that fails is as if it had never been placed.
                     _ => matches.then(|| self.number(Some(value.clone()))),
                 }
             }
@@ -233,8 +233,8 @@ fn unseen_writes(calls: &[Call]) -> BTreeSet<usize> {
     let mut seen = BTreeSet::new();
     for call in calls {
         match (&call.operation, &call.outcome) {
-            // A compare-and-set that may have failed could have observed any value.
-            (Operation::CompareAndSet { .. }, Outcome::Refused | Outcome::Unknown) => {
+            // A compare-and-set that has failed could have observed any value.
+            (Operation::CompareAndSet { .. }, Outcome::Refused) => {
                 return BTreeSet::new();
             }
             (Operation::CompareAndSet { expected, .. }, _) => seen.extend(expected.as_ref()),

@@ -186,6 +186,27 @@ fn compare_and_set_tells_what_it_saw() {
 }
 
 #[test]
+fn many_unanswered_compare_and_sets_are_decided() {
+    for (read, is_linearizable) in [("1", true), ("2", false), ("4", false)] {
+        let mut calls = vec![put((0, 1), "1"), get((100, 101), read)];
+        calls.extend((2..50).map(|at| set_if((at, at), "3", "4", Outcome::Unknown)));
+        if is_linearizable {
+            passes(calls)
+        } else {
+            fails(calls)
+        }
+    }
+    let chain = |at, old, new| set_if((at, at), old, new, Outcome::Unknown);
+    let first = unknown(put((0, 0), "1"));
+    passes(vec![
+        chain(1, "2", "3"),
+        chain(2, "1", "2"),
+        first,
+        get((9, 10), "3"),
+    ]);
+}
+
+#[test]
 fn keys_are_independent_and_the_broken_one_is_named() {
     let mut history = History::new();
     history.push(bytes("good"), put((0, 1), "a"));
