@@ -130,6 +130,12 @@ def _number(number: float | Fraction) -> bytes:
 
 
 def _to_json(value: Any) -> Any:
+    if getattr(getattr(value, "dtype", None), "kind", "") == "M":
+        # `tolist` turns times finer than a microsecond into integers.
+        if value.ndim:
+            return list(value)
+        if isinstance(value.item(), int) and "." in str(value):
+            return order(value[()])[1 : -len(_END)].decode()
     if hasattr(value, "tolist"):
         return value.tolist()
     if isinstance(value, datetime.date | datetime.time):

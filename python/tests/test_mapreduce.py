@@ -235,3 +235,8 @@ class Jobs(unittest.TestCase):
             for a, b in itertools.product(keys, repeat=2):
                 self.assertEqual((order(a) < order(b), order(a) == order(b)), (a < b, a == b))
                 self.assertFalse(set(order(a)) & set(b"\t\n"))
+
+    def test_numpy_times_are_written_as_text_in_every_unit(self) -> None:
+        for unit in ("s", "us", "ns"):
+            times = np.array(["2024-01-01T00:00:05"], dtype=f"datetime64[{unit}]")
+            self.assertEqual(_task._to_json(times[0]), "2024-01-01T00:00:05")
