@@ -101,7 +101,7 @@ fn system_layer(program: &Program, directory: &Path) -> Result<Stage> {
 fn data_layer(directory: &Path) -> Result<Stage> {
     let files = Stage::new(directory, "data")?;
     set_mode(&files.directory("data")?, 0o770)?;
-    files.directory("tmp")?;
+    set_mode(&files.directory("tmp")?, 0o1777)?;
     Ok(files)
 }
 

@@ -14,6 +14,9 @@ const LABEL: &str = "app.kubernetes.io/instance";
 /// How long the cluster keeps a Job that has failed.
 const TTL_SECONDS: u32 = 300;
 
+/// Reasons for which a container waits for ever. They do not count as failures of the Job.
+const BAD_IMAGE: [&str; 2] = ["InvalidImageName", "ErrImageNeverPull"];
+
 #[derive(Debug)]
 pub(crate) struct Kubernetes {
     name: String,
@@ -123,6 +126,18 @@ impl Kubernetes {
                     .or_else(|| conditions.find_map(|it| it["message"].as_str()));
                 census.reason = census.reason.or_else(|| reason.map(str::to_owned));
             }
+        }
+        if of_kind("Pod").next().is_none() {
+            // A quota or an admission policy refuses pods without failing the Job.
+            census.reason = Some(format!(
+                "no pod yet: see `kubectl describe job {}`",
+                self.name
+            ));
+        }
+        if let Some(reason) = census.reason.as_deref().filter(|it| BAD_IMAGE.contains(it)) {
+            return Err(LaunchError(format!(
+                "Kubernetes cannot start the workers: {reason}; check --image"
+            )));
         }
         Ok(Some(census))
     }
