@@ -23,7 +23,8 @@ impl CommandError {
     pub(crate) const OFFSET: Self = Self::fixed("ERR offset is out of range");
     pub(crate) const INVALID_CURSOR: Self = Self::fixed("ERR invalid cursor");
     pub(crate) const KEY_TOO_LONG: Self = Self::fixed("ERR key is longer than 65472 bytes");
-    pub(crate) const REPLY_TOO_LARGE: Self =
+    /// A reply exceeds [`crate::REPLY_BYTES_MAX`].
+    pub const REPLY_TOO_LARGE: Self =
         Self::fixed("ERR the reply exceeds 512 MiB; ask for less at a time");
     /// A write does not fit a log entry.
     pub const COMMAND_TOO_LARGE: Self = Self::fixed("ERR the command exceeds 16 MiB; split it");

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use engine::ReadView;
 use kv_commands::{
-    Command, Context, Control, Handler, Listing, Method, Read, Shape, Source, Walk, write_reply,
+    Command, Context, Control, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape, Source,
+    Walk, write_reply,
 };
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Batch, Reply, SlotSet};
@@ -37,8 +38,9 @@ struct Plan {
     writes: bool,
     /// The name of a listing that cannot run in the log.
     listing: Option<&'static str>,
-    /// It contains `KEYS`, which must not run under a view: that would block writes.
-    has_keys: bool,
+    /// It must not run under a view: `KEYS` would block writes, and a command such as `INFO` takes
+    /// a view of its own, which deadlocks with a waiting write.
+    excludes_view: bool,
     /// The database of the next request.
     database: u8,
     /// The number of `FLUSHDB` and `SWAPDB` commands.
@@ -104,12 +106,13 @@ impl Plan {
                 if !read.is_count() {
                     self.listing = Some(command.spec.name);
                 }
-                self.has_keys |= listing.is_keys();
+                self.excludes_view |= listing.is_keys();
                 Part::Listing(command, listing)
             }
             Handler::Local => {
                 self.database =
                     selected_by(frontend.handle.database(), request).unwrap_or(self.database);
+                self.excludes_view |= !matches!(command.spec.name, "ping" | "echo" | "select");
                 Part::Local(command)
             }
             Handler::Control(Control::Unwatch) => Part::Unwatch,
@@ -143,7 +146,7 @@ impl Connection {
             return Box::pin(self.execute_optimistically(queue, watched)).await;
         }
         let writes = plan.writes || terms.has_fence();
-        let fits_a_view = !writes && !plan.has_keys && !database.is_sharded();
+        let fits_a_view = !writes && !plan.excludes_view && !database.is_sharded();
         if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
             return Ok(());
         }
@@ -231,10 +234,16 @@ impl Connection {
         let now_ms = || frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
         let mut parts = plan.parts.iter();
+        let end = out.len() + REPLY_BYTES_MAX;
         out.array(parts.len());
         queue.for_each(|request| {
             let out = &mut out;
             let result = match parts.next() {
+                Some(Part::Read(..) | Part::Listing(..))
+                    if out.len() > end && matches!(results, Results::View(_)) =>
+                {
+                    Err(CommandError::REPLY_TOO_LARGE)
+                }
                 Some(Part::Write(command, shape)) => results.take(1).map(|replies| {
                     write_reply(&replies[0], command.spec.name, *shape, out);
                 }),
