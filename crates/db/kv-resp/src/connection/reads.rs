@@ -223,6 +223,11 @@ impl Connection {
             &mut Encoder<'_>,
         ) -> Option<Result<(), CommandError>>,
     ) {
+        // Requests that arrived during a wait have no qualified keys yet.
+        let end = match self.database() {
+            0 => usize::MAX,
+            _ => self.qualified,
+        };
         let stats = self.frontend.stats.thread(self.thread);
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
@@ -230,7 +235,7 @@ impl Connection {
         let began = Instant::now();
         let (mut last, mut since) = (None, began);
         for _ in 0..limits::READS_PER_VIEW_MAX {
-            if encoder.len() >= limits::OUTPUT_BYTES_MAX {
+            if encoder.len() >= limits::OUTPUT_BYTES_MAX || self.done >= end {
                 break;
             }
             let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
@@ -242,7 +247,6 @@ impl Connection {
                     encoder.error(CommandError::generic(why).text());
                     stats.errors.add(1);
                 }
-                // What follows has no qualified keys yet, if a database other than 0 is selected.
                 break;
             }
             let Ok(command) = admit(&self.frontend, &self.auth, &request) else {
