@@ -281,16 +281,12 @@ impl Connection {
         let command = match admitted.and_then(|it| self.mode.admit(parties, it, &request)) {
             Ok(None) => return Some(Next::Deferred),
             Ok(Some(command)) => command,
-            Err(Rejected::Denied(denial)) => {
-                self.done += request.consumed();
-                self.deny(*denial);
-                return None;
-            }
             Err(Rejected::Hangup) if waiting => return Some(Next::Execute),
             Err(Rejected::Hangup) => return Some(Next::Close),
-            Err(Rejected::Error(error)) => {
+            Err(rejected) => {
                 self.done += request.consumed();
-                self.refuse(error);
+                let is_exec = transaction::is_exec(&request);
+                self.reject(rejected, is_exec);
                 return None;
             }
         };
@@ -399,6 +395,21 @@ impl Connection {
         self.client
             .last_command
             .store(command.index, Ordering::Relaxed);
+    }
+
+    /// Replies to a request that may not run.
+    #[cold]
+    fn reject(&mut self, rejected: Rejected, is_exec: bool) {
+        let error = match rejected {
+            Rejected::Error(error) => error,
+            Rejected::Denied(denial) => self.log_denial(*denial),
+            Rejected::Hangup => CommandError::fixed("ERR unknown command"),
+        };
+        if is_exec {
+            self.refuse_exec(error);
+        } else {
+            self.refuse(error);
+        }
     }
 
     /// Replies with an error, after the pending replies.

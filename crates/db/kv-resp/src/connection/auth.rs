@@ -116,7 +116,11 @@ fn runs_without_proof(frontend: &Frontend, spec: &Spec) -> bool {
     let is_in = |name| spec.categories().meet(Categories::of_names([name]));
     // A node that knows of no users stays open to `INFO` and `CONFIG` while it has no quorum.
     let is_harmless = is_in("connection") && !is_in("admin");
-    matches!(spec.handler, Handler::Local)
+    // If `MULTI` were refused, the commands after it could run one by one.
+    matches!(
+        spec.handler,
+        Handler::Control(Control::Multi | Control::Discard)
+    ) || matches!(spec.handler, Handler::Local)
         && (is_harmless || frontend.handle.admission().permissions().are_unheard_of())
 }
 
@@ -278,14 +282,14 @@ impl Connection {
     }
 
     /// Answers a request that may not run.
-    pub(super) fn deny(&mut self, denial: Denial) {
+    pub(super) fn log_denial(&self, denial: Denial) -> CommandError {
         if let Some((reason, object)) = denial.reason {
             let in_transaction = self.transaction.is_some();
             let user = self.auth.caller.who().map_or(&[][..], |known| &known.name);
             self.frontend
                 .note_denial(&self.client, reason, object, user, in_transaction);
         }
-        self.refuse(denial.error);
+        denial.error
     }
 
     /// Runs the `AUTH` or `HELLO` that the input begins with.

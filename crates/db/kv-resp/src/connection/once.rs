@@ -9,6 +9,7 @@ use kv_node::api::ANSWER_KEPT;
 use resp::Request;
 
 use super::auth::Auth;
+use super::transaction::is_exec;
 use super::{Connection, Next, Pending, Rejected, admit};
 use crate::error::CommandError;
 use crate::limits;
@@ -130,6 +131,7 @@ impl Connection {
         };
         let bytes = request.consumed();
         let in_transaction = self.transaction.is_some();
+        let is_exec = in_transaction && is_exec(&request);
         let refused = |text| Err(CommandError::fixed(text));
         let mut batch = Batch::new();
         let result = match Terms::take(&self.frontend, &self.auth, &mut request, first) {
@@ -182,6 +184,7 @@ impl Connection {
                 self.count(command);
                 self.pending.push(Pending::Reply(command, shape));
             }
+            Err(error) if is_exec => self.refuse_exec(error),
             Err(error) => self.refuse(error),
         }
         None

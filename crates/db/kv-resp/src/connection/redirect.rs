@@ -10,6 +10,7 @@ use resp::Request;
 
 use super::Rejected;
 use super::auth::{Auth, admit};
+use super::transaction::is_exec;
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::session::Frontend;
@@ -23,7 +24,8 @@ pub(super) fn admit_here(
     request: &Request<'_>,
 ) -> Result<Command, Rejected> {
     let command = admit(frontend, auth, request)?;
-    if !frontend.redirects {
+    // The queued commands are here, wherever the lock of a fenced `EXEC` is.
+    if !frontend.redirects || is_exec(request) {
         return Ok(command);
     }
     let moved = elsewhere(frontend, client, command, request).map(Rejected::Error);

@@ -1,6 +1,7 @@
 //! `MULTI` and the commands that go with it: the queue of a transaction. [`super::exec`] runs it.
 
 use bytes::BytesMut;
+use kv_commands::arguments::is;
 use kv_commands::{Command, Control};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
@@ -41,7 +42,32 @@ impl Queue {
     }
 }
 
+/// Returns true for `EXEC`, with or without tokens.
+pub(super) fn is_exec(request: &Request<'_>) -> bool {
+    let mut at = 0;
+    loop {
+        match request.get(at) {
+            Some(name) if is(name, "KONTIKI.ONCE") => at += 2,
+            Some(name) if is(name, "KONTIKI.FENCE") => at += 3,
+            name => return name.is_some_and(|name| is(name, "EXEC")),
+        }
+    }
+}
+
 impl Connection {
+    /// Refuses an `EXEC`. As in Redis, that ends the transaction: clients send no `DISCARD`.
+    pub(super) fn refuse_exec(&mut self, error: CommandError) {
+        if self.transaction.take().is_none() {
+            return self.refuse(error);
+        }
+        self.watched = Watched::default();
+        let text = error.text();
+        let reason = text.strip_prefix("ERR ").unwrap_or(text);
+        self.refuse(CommandError::new(format!(
+            "EXECABORT Transaction discarded because of: {reason}"
+        )));
+    }
+
     /// Queues the command that the input begins with.
     pub(super) fn queue(&mut self) {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
