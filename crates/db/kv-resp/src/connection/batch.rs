@@ -269,8 +269,13 @@ impl Connection {
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || database.now_ms();
         let mut context = Context::new(&now_ms);
-        for pending in self.pending.drain(..) {
+        // A write with an unknown outcome may be in the view, and an earlier read must not see it.
+        let last_write = (self.pending.iter())
+            .rposition(|it| matches!(it, Pending::Reply(..)))
+            .filter(|_| *failure == CommandError::UNKNOWN);
+        for (position, pending) in self.pending.drain(..).enumerate() {
             let result = match pending {
+                Pending::Read(..) if Some(position) < last_write => Err(CommandError::NO_LEADER),
                 Pending::Error(error) => Err(error),
                 Pending::Reply(..) => Err(failure.clone()),
                 Pending::Read(command, read, at) => {
