@@ -3,13 +3,15 @@
 //! A read joins the batch if writes are waiting before it, or if its keys may be elsewhere. It then
 //! runs where they are: at its position in the log, at the leader, or on the shards that own them.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
+use kv_commands::arguments::unsigned;
 use kv_commands::{
     Command, Context, Growth, Placement, Read, Source, Spec, returns_value, write_reply,
 };
 use kv_core::collections::{Call, is_whole};
-use kv_core::limits::BATCH_COMMANDS_MAX;
+use kv_core::limits::{BATCH_COMMANDS_MAX, VALUE_BYTES_MAX};
 use kv_core::{Reply, Transaction};
 use kv_node::api::Database;
 use kv_node::node::{Feature, ReadError};
@@ -25,7 +27,7 @@ use crate::{databases, limits};
 const FRAMING_FACTOR: usize = 16;
 
 /// Bounds the reads of a batch, whose replies stay in memory until all of it is answered.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Budget {
     /// Reads since the last write.
     reads: usize,
@@ -37,6 +39,8 @@ pub(super) struct Budget {
     added: usize,
     /// The batch has one command, which may need the executor: see [`Self::admits`].
     is_alone: bool,
+    /// The strings that are written at a large offset, and the sum of their lengths.
+    long_strings: (BTreeSet<Vec<u8>>, usize),
 }
 
 impl Budget {
@@ -59,7 +63,28 @@ impl Budget {
         if !is_waiting {
             self.is_alone = is_alone;
         }
-        !is_waiting || !(is_alone || self.is_alone)
+        let fits = spec.growth != Growth::Unbounded || self.add_long_string(spec, request);
+        !is_waiting || fits && !(is_alone || self.is_alone)
+    }
+
+    /// Counts the string that a write at an offset creates, and returns false if the batch is full.
+    /// All records that one log entry writes are in memory together.
+    fn add_long_string(&mut self, spec: &Spec, request: &Request<'_>) -> bool {
+        let (position, units_per_byte) = match spec.name {
+            "setrange" => (2, 1),
+            "setbit" => (2, 8),
+            "bitfield" => (4, 8),
+            _ => return true,
+        };
+        let offset = request.get(position).and_then(|it| unsigned(it).ok());
+        let length = usize::try_from(offset.unwrap_or(0) / units_per_byte).unwrap_or(usize::MAX);
+        let (keys, bytes) = &mut self.long_strings;
+        if length > limits::CREATED_BYTES_MAX / limits::BATCH_COMMANDS_MAX
+            && keys.insert(request[1].to_vec())
+        {
+            *bytes += length.min(VALUE_BYTES_MAX);
+        }
+        *bytes <= limits::CREATED_BYTES_MAX
     }
 
     /// Counts a write whose request has this many bytes.
