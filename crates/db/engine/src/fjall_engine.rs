@@ -26,6 +26,7 @@ use crate::memory_snapshot::MemorySnapshot;
 use crate::options::{Budget, Options};
 use crate::preparation::{BackgroundBuild, Preparation};
 use crate::rendezvous::{Rendezvous, Waiting};
+use crate::reply_limit::ReplyLimit;
 use crate::slots::{Located, Slot, WARM_COUNT};
 use crate::snapshot::{self, Header, SnapshotSource};
 use crate::state::State;
@@ -268,7 +269,7 @@ impl FjallEngine {
         if sweep.has_backlog() {
             return self.run_with_backlog(commands, changes, replies);
         }
-        let wanted = replies.is_some();
+        let (wanted, mut limit) = (replies.is_some(), ReplyLimit::default());
         let mut chunk = Vec::with_capacity(WARM_COUNT);
         let mut located = Vec::<Option<Located<'_>>>::with_capacity(WARM_COUNT);
         let mut keys = Vec::with_capacity(WARM_COUNT);
@@ -319,6 +320,9 @@ impl FjallEngine {
             };
             let mut at = 0;
             while let Some(command) = chunk.get(at) {
+                if let Some(replies) = &mut replies {
+                    limit.enforce(replies);
+                }
                 if matches!(command, Command::Call(_)) {
                     let replies = replies.as_deref_mut();
                     let count = machine.execute_run(&mut table, &chunk[at..], replies)?;
@@ -345,6 +349,7 @@ impl FjallEngine {
         changes: &mut Recording,
         mut replies: Option<&mut Vec<Reply>>,
     ) -> Result<(), EngineError> {
+        let mut limit = ReplyLimit::default();
         while !commands.is_empty() {
             let command = Command::decode(&mut commands).map_err(EngineError::Entry)?;
             let mut state = self.state.write();
@@ -363,6 +368,7 @@ impl FjallEngine {
             };
             if let Some(replies) = &mut replies {
                 replies.push(reply);
+                limit.enforce(replies);
             }
         }
         Ok(())

@@ -66,6 +66,7 @@ mod prefetch;
 mod preparation;
 mod recent_replies;
 mod rendezvous;
+mod reply_limit;
 mod slim_bytes;
 mod slot_removal;
 mod slots;

@@ -24,8 +24,8 @@ use crate::shards::supply::remote::answer_fetch;
 use crate::trace::Record;
 use crate::transport::frame::{FrameError, ItemReader, Kind};
 use crate::transport::received::Received;
-use crate::transport::submission::Submission;
-use crate::transport::{Asked, ITEM_BYTES_MAX, Owner, Transport, WeakTransport};
+use crate::transport::submission::{Submission, fit_into_frame};
+use crate::transport::{Asked, Owner, Transport, WeakTransport};
 
 /// The node as its transport sees it.
 pub(crate) struct PeerEndpoint {
@@ -52,7 +52,10 @@ impl PeerEndpoint {
         };
         transport.spawn(async move {
             let outcome = handle.answer(&submission.batch).await;
-            submission.responder.answer(outcome.map(fit_into_frame));
+            let refusal = ReplyError::AnswerTooLarge;
+            submission
+                .responder
+                .answer(outcome.map(|it| fit_into_frame(it, refusal)));
         });
     }
 }
@@ -94,34 +97,6 @@ fn propose(replica: &Replica, submission: Submission) {
             Refusal::Full => ExecuteError::Overloaded,
             Refusal::Closed => ExecuteError::ShuttingDown,
         }));
-    }
-}
-
-/// Replaces the replies that would exceed the largest frame, which the peer would not accept.
-fn fit_into_frame(mut replies: Vec<Reply>) -> Vec<Reply> {
-    // Leaves room for the header, and for an error in place of every reply.
-    const BYTES_MAX: usize = ITEM_BYTES_MAX - (1 << 20);
-    let mut bytes = 0;
-    for reply in &mut replies {
-        let size = encoded_bytes_max(reply);
-        if bytes + size > BYTES_MAX {
-            *reply = Reply::Error(ReplyError::AnswerTooLarge);
-        } else {
-            bytes += size;
-        }
-    }
-    replies
-}
-
-fn encoded_bytes_max(reply: &Reply) -> usize {
-    /// A tag, a time, a record's metadata and its lengths.
-    const FRAMING: usize = 48;
-    match reply {
-        Reply::Transaction(done) => {
-            FRAMING + done.replies.iter().map(encoded_bytes_max).sum::<usize>()
-        }
-        Reply::Listing(page) => reply.payload_bytes() + FRAMING + page.items.len() * FRAMING / 2,
-        _ => reply.payload_bytes() + FRAMING,
     }
 }
 

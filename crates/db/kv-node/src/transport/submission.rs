@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use group_core::Outcome;
-use kv_core::Batch;
+use kv_core::limits::COMMAND_KEYS_MAX;
+use kv_core::{Batch, Reply, ReplyError};
 use stdx::GroupId;
 
 use crate::error::ExecuteError;
-use crate::transport::Outbox;
 use crate::transport::reply::ReplySender;
+use crate::transport::{ITEM_BYTES_MAX, Outbox};
 
 /// An outcome, or the batch back if this node is not the leader.
 pub(crate) type LocalOutcome = Result<Outcome, (ExecuteError, Batch)>;
@@ -35,7 +36,11 @@ impl Responder {
     pub(crate) fn answer(self, outcome: Outcome) {
         match self {
             Self::Local { answer } => answer.send(Ok(outcome)),
-            Self::Remote { connection, id } => connection.push_outcome(id, &outcome),
+            Self::Remote { connection, id } => {
+                // The commands have run, so their replies cannot become refusals.
+                let outcome = outcome.map(|it| fit_into_frame(it, ReplyError::Undecided));
+                connection.push_outcome(id, &outcome);
+            }
         }
     }
 
@@ -45,5 +50,51 @@ impl Responder {
             Self::Local { answer } => answer.send(Err((error, batch))),
             Self::Remote { connection, id } => connection.push_outcome(id, &Err(error)),
         }
+    }
+}
+
+/// Replaces the replies that would exceed the largest frame, which the peer would not accept.
+pub(crate) fn fit_into_frame(mut replies: Vec<Reply>, refusal: ReplyError) -> Vec<Reply> {
+    // Leaves room for the header, and for an error in place of every reply.
+    const BYTES_MAX: usize = ITEM_BYTES_MAX - (1 << 20);
+    let mut bytes = 0;
+    for reply in &mut replies {
+        let size = encoded_bytes_max(reply);
+        if bytes + size > BYTES_MAX {
+            *reply = Reply::Error(refusal);
+        } else {
+            bytes += size;
+        }
+    }
+    replies
+}
+
+fn encoded_bytes_max(reply: &Reply) -> usize {
+    /// A tag, a time, a record's metadata and its lengths.
+    const FRAMING: usize = 48;
+    match reply {
+        Reply::Transaction(done) => {
+            FRAMING + done.replies.iter().map(encoded_bytes_max).sum::<usize>()
+        }
+        // The peer would not decode it.
+        Reply::Listing(page) if page.items.len() > COMMAND_KEYS_MAX => ITEM_BYTES_MAX,
+        Reply::Listing(page) => reply.payload_bytes() + FRAMING + page.items.len() * FRAMING / 2,
+        _ => reply.payload_bytes() + FRAMING,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_replies_beyond_a_frame_are_replaced() {
+        let value = Reply::Value(Some(vec![0; 16 << 20].into()));
+        let mut replies = vec![value.clone(); 5];
+        replies.push(Reply::Ok);
+        let fitted = fit_into_frame(replies, ReplyError::Undecided);
+        assert!(fitted[..3].iter().all(|it| *it == value));
+        let unknown = Reply::Error(ReplyError::Undecided);
+        assert_eq!(fitted[3..], [unknown.clone(), unknown, Reply::Ok]);
     }
 }
