@@ -181,6 +181,25 @@ impl Batch {
         })
     }
 
+    /// Checks that a replica can decode the commands.
+    ///
+    /// # Errors
+    ///
+    /// When a key, value, name or list exceeds its limit.
+    pub fn validate(&self) -> Result<(), DecodeError> {
+        let mut rest = &self.bytes[..];
+        loop {
+            match rest {
+                [] => return Ok(()),
+                [CALL, tail @ ..] => {
+                    rest = tail;
+                    Call::skip(&mut rest)?;
+                }
+                _ => drop(Command::decode(&mut rest)?),
+            }
+        }
+    }
+
     /// Adds an encoded command, as returned by [`Self::each`].
     pub fn push_encoded(&mut self, command: &[u8]) {
         self.bytes.put_slice(command);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use engine::ReadView;
 use group_core::{Leadership, Outcome};
 use kv_core::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
-use kv_core::{Batch, Command, DecodeError, Reply};
+use kv_core::{Batch, DecodeError, Reply};
 use raft::MembershipChange;
 use stdx::{Instant, NodeId};
 use tokio::sync::oneshot;
@@ -80,23 +80,17 @@ impl ReadGuard<'_> {
     }
 }
 
-/// Refuses a batch that is too long, or has a key, value or list that the decoder would refuse:
-/// once committed, it would stop every replica. Frontends check these limits first. Only a batch
-/// that is longer than a key can exceed them, so others are not decoded.
-fn check_size(batch: &Batch) -> Result<(), ExecuteError> {
-    let (bytes, mut rest) = (batch.bytes().len(), batch.bytes());
-    let too_large = |bytes, bytes_max| Err(ExecuteError::TooLarge { bytes, bytes_max });
-    if bytes > BATCH_BYTES_MAX {
-        return too_large(bytes, BATCH_BYTES_MAX);
-    }
-    while bytes > KEY_BYTES_MAX && !rest.is_empty() {
-        match Command::decode(&mut rest) {
-            Ok(_) => {}
-            Err(DecodeError::TooLong { length_max, .. }) => return too_large(bytes, length_max),
-            Err(_) => return too_large(bytes, KEY_BYTES_MAX),
-        }
-    }
-    Ok(())
+/// Refuses a batch that is too long, or that the decoder would refuse: once committed, it would
+/// stop every replica. Frontends check these limits first.
+pub(crate) fn check_size(batch: &Batch) -> Result<(), ExecuteError> {
+    let bytes = batch.bytes().len();
+    let bytes_max = match batch.validate() {
+        _ if bytes > BATCH_BYTES_MAX => BATCH_BYTES_MAX,
+        Ok(()) => return Ok(()),
+        Err(DecodeError::TooLong { length_max, .. }) => length_max,
+        Err(_) => KEY_BYTES_MAX,
+    };
+    Err(ExecuteError::TooLarge { bytes, bytes_max })
 }
 
 impl ReplicaHandle {

@@ -6,7 +6,7 @@ use core::sync::atomic::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::{ClockReport, Reply, ReplyError};
+use kv_core::{ClockReport, ReplyError};
 use listen::{Boxed, ReadHalf, WriteHalf};
 use stdx::{LogIndex, NodeId};
 

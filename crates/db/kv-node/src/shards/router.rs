@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Known;
 use super::parts::Across;
 use crate::error::{ExecuteError, ReadError};
-use crate::node::handle::{ReplicaHandle, execute_error};
+use crate::node::handle::{ReplicaHandle, check_size, execute_error};
 use crate::shards::backoff::Backoff;
 use crate::shards::state::{RECORD, read};
 
@@ -223,6 +223,8 @@ impl ReplicaHandle {
 
     /// Sends a batch to the members of a group that has no local replica.
     async fn ask_members(&self, group: GroupId, mut batch: Batch) -> Outcome {
+        // A peer closes the connection if it cannot decode a request.
+        check_size(&batch)?;
         let mut backoff = Backoff::new(self.node().config.leader_wait);
         let (mut next, mut hint) = (0, self.leader_of(group));
         loop {

@@ -281,7 +281,7 @@ impl Connection {
         self.set_caller(Some(anonymous));
     }
 
-    /// Answers a request that may not run.
+    /// Adds a denial to `ACL LOG`, and returns its error.
     pub(super) fn log_denial(&self, denial: Denial) -> CommandError {
         if let Some((reason, object)) = denial.reason {
             let in_transaction = self.transaction.is_some();

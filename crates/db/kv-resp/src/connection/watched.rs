@@ -1,5 +1,7 @@
 //! `WATCH`: the versions of keys, to be compared when the transaction runs.
 
+use std::collections::BTreeSet;
+
 use engine::ReadView;
 use kv_commands::arguments::{from, is_key};
 use kv_core::{Batch, Command, Compare, Reply};
@@ -102,7 +104,11 @@ impl Connection {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Ok(());
         };
-        let keys: Vec<Vec<u8>> = watchable(&request).map(<[u8]>::to_vec).collect();
+        let mut distinct = BTreeSet::new();
+        let keys = watchable(&request).filter(|key| distinct.insert(*key));
+        // One key beyond the limit is enough for the error.
+        let keys = keys.take(limits::WATCHED_KEYS_MAX + 1);
+        let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
         self.done += request.consumed();
         let mut looks = Batch::new();
         for key in &keys {

@@ -243,6 +243,8 @@ impl Embedded {
         batch.push(command);
         if let Some((name, token)) = &self.fence {
             let (name, token) = (&**name, *token);
+            let checked = kv_core::types::locks::check_name(name);
+            checked.map_err(|what| StoreError::Invalid { what: what.into() })?;
             let mut fenced = Batch::new();
             fenced.push_fenced(Fence { name, token }, &batch);
             batch = fenced;
