@@ -239,4 +239,4 @@ class Jobs(unittest.TestCase):
     def test_numpy_times_are_written_as_text_in_every_unit(self) -> None:
         for unit in ("s", "us", "ns"):
             times = np.array(["2024-01-01T00:00:05"], dtype=f"datetime64[{unit}]")
-            self.assertEqual(_task._to_json(times[0]), "2024-01-01T00:00:05")
+            self.assertEqual(_task._encode(times), '["2024-01-01T00:00:05"]')

@@ -180,7 +180,7 @@ pub fn run(args: SimArgs, out: &mut dyn Write) -> Result<Answer, Error> {
         text += &format!("\nWrote {}. Open it in a browser.\n", path.display());
     }
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
         // The exit code is the verdict, also if nobody reads the text.
         _ => Ok(report.answer),
     }

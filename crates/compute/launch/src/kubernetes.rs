@@ -15,7 +15,7 @@ const LABEL: &str = "app.kubernetes.io/instance";
 const TTL_SECONDS: u32 = 300;
 
 /// Reasons for which a container waits for ever. They do not count as failures of the Job.
-const BAD_IMAGE: [&str; 2] = ["InvalidImageName", "ErrImageNeverPull"];
+const BAD_IMAGE: &str = "InvalidImageName";
 
 #[derive(Debug)]
 pub(crate) struct Kubernetes {
@@ -134,7 +134,7 @@ impl Kubernetes {
                 self.name
             ));
         }
-        if let Some(reason) = census.reason.as_deref().filter(|it| BAD_IMAGE.contains(it)) {
+        if let Some(reason) = census.reason.as_deref().filter(|it| *it == BAD_IMAGE) {
             return Err(LaunchError(format!(
                 "Kubernetes cannot start the workers: {reason}; check --image"
             )));
