@@ -214,10 +214,8 @@ impl Import {
             followed = stream
                 .follow((&mut translator, &mut target), signals.next())
                 .await;
-            if signals.has_hung_up {
-                followed = followed.and(Err(Error::new("the terminal was closed")));
-            }
         }
+        let has_hung_up = signals.has_hung_up;
         let cut_over = async {
             if followed.is_ok() {
                 report.say("cutting over");
@@ -230,10 +228,13 @@ impl Import {
             target.finish().await?;
             release(&self.target, translator.holds, report).await
         };
-        if let Err(error) = signals.interrupt(cut_over).await {
+        if let Err(error) = signals.interrupt_unless_hung_up(cut_over).await {
             return Err(followed.err().unwrap_or(error).with_hint(UNRELEASED));
         }
         followed.map_err(|it| it.with_hint(OUTDATED))?;
+        if has_hung_up {
+            return Err(Error::new("the terminal was closed").with_hint(OUTDATED));
+        }
         if args.no_compare {
             return Ok(());
         }
@@ -365,6 +366,20 @@ impl Signals {
         tokio::select! {
             outcome = Box::pin(step) => outcome,
             () = self.next() => Err(Error::new("interrupted")),
+        }
+    }
+
+    /// As [`Self::interrupt`], for a step that must finish although the terminal is closed.
+    async fn interrupt_unless_hung_up(&mut self, step: impl Future<Output = Result>) -> Result {
+        let mut step = Box::pin(step);
+        loop {
+            tokio::select! {
+                outcome = &mut step => return outcome,
+                () = self.next() => {}
+            }
+            if !self.has_hung_up {
+                return Err(Error::new("interrupted"));
+            }
         }
     }
 }
