@@ -101,6 +101,9 @@ pub struct Recording {
 /// few bytes of commands, such as `EXPIRE` or `RENAME`, can record a large value many times.
 const ENTRY_BYTES_MAX: usize = 256 << 20;
 
+/// The same for patched strings, which take this much memory only while the history is read.
+const DEFERRED_BYTES_MAX: usize = 2 << 30;
+
 /// Beyond this many such keys, watches are reset instead.
 const LATE_MAX: usize = 100_000;
 
@@ -161,7 +164,7 @@ impl Recording {
 
     #[inline]
     const fn is_overfull(&self) -> bool {
-        self.changes.len() + self.deferred_bytes > ENTRY_BYTES_MAX
+        self.changes.len() > ENTRY_BYTES_MAX || self.deferred_bytes > DEFERRED_BYTES_MAX
     }
 
     /// Adds the change of a string that `patch` has turned into `value`.

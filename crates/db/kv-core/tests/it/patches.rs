@@ -114,7 +114,7 @@ fn a_write_of_one_bit_retains_little_however_long_the_string_is() {
 #[test]
 fn an_entry_with_too_many_versions_of_a_large_string_resets_watches() {
     let mut watched = Watched::new(ByteSize::mib(64));
-    let lines: Vec<_> = (0..400)
+    let lines: Vec<_> = (0..2_100)
         .map(|at| format!("setbit a {} 1", (8 << 20) - at))
         .collect();
     let commands: Vec<_> = lines.iter().map(|it| (&b"a"[..], call(it))).collect();
