@@ -87,6 +87,8 @@ pub(super) struct Connection {
     batch: Batch,
     /// The bytes that the reads in `batch` may return.
     read_bytes: usize,
+    /// The number of pending reads.
+    reads: usize,
     outlet: Outlet,
     stopping: watch::Receiver<bool>,
 }
@@ -119,6 +121,7 @@ impl Connection {
             pending: Vec::new(),
             batch: Batch::new(),
             read_bytes: 0,
+            reads: 0,
             stopping,
         }
     }
@@ -274,10 +277,11 @@ impl Connection {
     async fn read(&mut self, key: Bytes) {
         // The values of other groups have an unknown size, and are all held until they are queued.
         let is_full =
-            self.pending.len() >= limits::SHARDED_READS_MAX && self.handle.database().is_sharded();
+            self.reads >= limits::SHARDED_READS_MAX && self.handle.database().is_sharded();
         if is_full || !self.batch.is_empty() && !self.push_read(&key) {
             self.execute().await;
         }
+        self.reads += 1;
         self.wait(What::Get(key));
     }
 
@@ -306,7 +310,7 @@ impl Connection {
         }
         let pending = mem::take(&mut self.pending);
         self.handle.admission().line_counters().requests += pending.len() as u64;
-        self.read_bytes = 0;
+        (self.read_bytes, self.reads) = (0, 0);
         let is_sharded = self.handle.database().is_sharded();
         if is_sharded && self.batch.is_empty() {
             // Batch the reads, so that each is routed to its key's group.
