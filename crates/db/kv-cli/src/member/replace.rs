@@ -58,7 +58,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
         ));
     };
     if member.is_some() {
-        check_majority_without(&status, id)?;
+        check_majority_without(&client, &status, id).await?;
         if is_sharded {
             let evacuate = Change::Evacuate(pb::Evacuate { node: id });
             committed(client.change_shards(evacuate, false).await)?;
@@ -91,17 +91,28 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
 }
 
 /// The leader would refuse the removal too, but only after the node's replicas were told to move.
-fn check_majority_without(status: &StatusResponse, id: u64) -> Result<()> {
+async fn check_majority_without(client: &Client, status: &StatusResponse, id: u64) -> Result<()> {
+    let answers = client.status_of_all().await.into_iter();
+    let live: Vec<u64> = answers
+        .filter_map(|(_, it)| Some(it.ok()?.node_id))
+        .collect();
+    // The leader knows the clock of a node that it hears, also if this host cannot reach that node.
+    let is_down = |it: &&pb::Member| !live.contains(&it.node_id) && it.clock_ahead_ms.is_none();
     let others = status
         .members
         .iter()
         .filter(|it| it.voter && it.node_id != id);
-    let (count, lost) = (others.clone().count(), others.filter(|it| it.lost_data));
-    let lost: Vec<u64> = lost.map(|it| it.node_id).collect();
-    if let Some(other) = lost.first().filter(|_| 2 * lost.len() >= count) {
+    let count = others.clone().count();
+    let absent: Vec<_> = others.filter(|it| it.lost_data || is_down(it)).collect();
+    if let Some(member) = absent.first().filter(|_| 2 * absent.len() >= count) {
+        let other = member.node_id;
+        let state = match member.lost_data {
+            true => "has lost its data:",
+            false => "is down: start it, or",
+        };
         bail!(Hint::new(
             format!("without node {id} there would be no live majority"),
-            format!("node {other} has lost its data: run `kontiki member replace {other}`")
+            format!("node {other} {state} run `kontiki member replace {other}`")
         ));
     }
     Ok(())

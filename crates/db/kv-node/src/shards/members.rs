@@ -37,11 +37,13 @@ pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, Shard
     let mut voters = wanted.nodes.iter();
     let others = members.members().into_iter();
     let others = others.filter(|node| !wanted.nodes.contains(node));
+    // Dead nodes are removed first, so that a live majority remains.
+    let live = handle.transport.live_nodes();
     let change = if let Some(new) = nodes.find(|node| !members.contains(**node)) {
         MembershipChange::AddLearner(*new)
     } else if let Some(caught_up) = voters.find(|node| !members.voters.contains(node)) {
         MembershipChange::Promote(*caught_up)
-    } else if let Some(gone) = others.min_by_key(|node| (*node == own, *node)) {
+    } else if let Some(gone) = others.min_by_key(|it| (*it == own, live.contains(it), *it)) {
         if gone == own {
             // Transfer first: as a member this node learns the new leader, so its clients are not
             // disrupted.
