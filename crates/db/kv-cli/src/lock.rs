@@ -288,6 +288,9 @@ impl Running {
             }
         };
         if !matches!(timeout(grace, all_ended).await, Ok(Ok(()))) {
+            if group == Group::Shared {
+                add_descendants(&mut ids);
+            }
             self.signal(&ids, Signal::KILL);
             let ended = self.child.wait().await;
             ended.context("cannot get the command's exit status")?;

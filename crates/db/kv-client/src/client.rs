@@ -635,10 +635,10 @@ impl Client {
         }
     }
 
-    /// The timeout of an attempt doubles whenever all nodes have timed out: the request or its
+    /// The timeout of an attempt doubles whenever two nodes have timed out: the request or its
     /// reply may need longer for the transfer.
     fn attempt_timeout_after(&self, timeouts: usize) -> Duration {
-        let rounds = timeouts / self.channels.count().max(1);
+        let rounds = timeouts / self.channels.count().clamp(1, 2);
         self.attempt_timeout.saturating_mul(1 << rounds.min(16))
     }
 
