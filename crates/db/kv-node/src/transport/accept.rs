@@ -131,6 +131,11 @@ async fn converse(
         writer.shutdown().await?;
         return Ok(None);
     }
+    if kind == Kind::Fetch {
+        // A backup reads its groups one after another, and Linux applies the timeout also to a
+        // receiver that merely does not read. Keepalive still detects a dead one.
+        socket2::SockRef::from(writer.socket()).set_tcp_user_timeout(None)?;
+    }
     if matches!(kind, Kind::Fetch | Kind::Follow | Kind::Push) {
         let (mut reader, writer) = reader.into_split();
         let served = (transport.owner()).serve_stream((kind, body), &mut reader, writer);

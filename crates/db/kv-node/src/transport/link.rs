@@ -37,7 +37,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The timeout for connecting, and again for the exchange of hellos.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long bytes may stay unacknowledged before a connection counts as dead.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,17 +1,25 @@
 //! Dedicated connections for long transfers, so that no Raft message waits behind one.
 
+use core::time::Duration;
+use std::io;
+
 use bytes::{Buf, BufMut, Bytes};
 use kv_core::{Piece, Revision};
 use listen::{ReadHalf, WriteHalf};
+use socket2::{SockRef, TcpKeepalive};
 use stdx::{LogIndex, NodeId};
 use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
 
 use crate::transport::dial::dial_either;
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_chunk, take_chunk, take_u64,
 };
-use crate::transport::link::prepare;
+use crate::transport::link::{CONNECT_TIMEOUT, prepare};
 use crate::transport::peers::Transport;
+
+/// The idle time before a keepalive probe, and between probes.
+const KEEPALIVE: Duration = Duration::from_secs(5);
 
 /// Opens a dedicated connection to a peer. The first item carries a request besides the hello.
 pub(crate) async fn open(
@@ -21,8 +29,14 @@ pub(crate) async fn open(
 ) -> Result<(ItemReader<ReadHalf>, WriteHalf), FrameError> {
     let unknown = || FrameError::Refused("its address is not known yet".into());
     let address = transport.address(node).ok_or_else(unknown)?;
-    let stream = dial_either(transport.tls(), &address).await?;
+    let dialled = timeout(CONNECT_TIMEOUT, dial_either(transport.tls(), &address)).await;
+    let stream = dialled.map_err(io::Error::from)??;
     prepare(stream.socket())?;
+    // This side may only read, so nothing else would detect a peer that has lost power.
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE)
+        .with_interval(KEEPALIVE);
+    SockRef::from(stream.socket()).set_tcp_keepalive(&keepalive)?;
     let (reader, mut writer) = stream.into_split();
     writer.write_all(&PREFACE).await?;
     writer.write_all(&first).await?;
