@@ -12,6 +12,9 @@ use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::snapshot::{Header, SnapshotSource, Writer};
 
+/// The buffer is full once its records have this many bytes.
+const BUFFER_BYTES: usize = 256 << 10;
+
 /// A snapshot being streamed from the LSM's own snapshot.
 pub(crate) struct DiskSnapshot {
     header: Header,
@@ -48,7 +51,8 @@ impl DiskSnapshot {
         let Some(mut writer) = self.writer.take() else {
             return Ok(false);
         };
-        for _ in 0..1_024 {
+        let mut bytes = 0;
+        while bytes < BUFFER_BYTES {
             let Some(pair) = self.records.next() else {
                 self.ready = io::Cursor::new(writer.finish());
                 return Ok(true);
@@ -58,6 +62,7 @@ impl DiskSnapshot {
             let (.., key) = split_key(&stored_key).ok_or_else(|| self.disk.corrupt("a key"))?;
             split_value(&stored).ok_or_else(|| self.disk.corrupt("a record's header"))?;
             writer.stored(key, &[&stored]);
+            bytes += key.len() + stored.len();
         }
         writer.pass(&mut self.ready);
         self.writer = Some(writer);
