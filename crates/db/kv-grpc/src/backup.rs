@@ -78,7 +78,7 @@ impl Backups {
             failed(Code::ResourceExhausted, text, "OVERLOADED")
         })?;
         if !request.stale {
-            let confirmed = handle.database().read_barrier().await;
+            let confirmed = handle.database().backup_barrier().await;
             confirmed.map_err(|error| status::of_read(error, handle))?;
         }
         if handle.database().view().is_restoring() {

@@ -210,6 +210,23 @@ impl Database {
         self.home.read_barrier().await
     }
 
+    /// As [`Self::read_barrier`], and advances the state's time, which stands still while nothing
+    /// is written. A backup's remaining TTLs are relative to that time.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::read_barrier`].
+    pub async fn backup_barrier(&self) -> Result<(), ReadError> {
+        self.read_barrier().await?;
+        let mut tick = Batch::new();
+        tick.push(&Command::Tick);
+        // A sharded backup begins with a log entry. A cluster that cannot write can be backed up.
+        if self.is_sharded() || !self.logs_reads() || self.execute(tick).await.is_err() {
+            return Ok(());
+        }
+        self.read_barrier().await
+    }
+
     /// As [`Self::read_barrier`], for a bounded-staleness read that [`Self::read_within`] refused.
     ///
     /// # Errors

@@ -19,7 +19,7 @@ impl Store {
         let handle = self.node()?;
         handle
             .database()
-            .read_barrier()
+            .backup_barrier()
             .await
             .map_err(unavailable)?;
         let source = handle.admin().backup().await.map_err(unavailable)?;
