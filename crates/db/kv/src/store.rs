@@ -195,12 +195,17 @@ impl Store {
     pub async fn transact_once(&self, name: &[u8], txn: &Txn) -> Result<Done, StoreError> {
         let txn = txn.clone().named(name);
         let until = Instant::now() + SETTLING_TIME;
+        let mut unknown = None;
         loop {
             match self.transact(&txn).await {
-                Err(StoreError::Unknown { .. }) if Instant::now() < until => {
+                Err(error @ StoreError::Unknown { .. }) if Instant::now() < until => {
+                    unknown = Some(error);
                     sleep(SETTLING_PAUSE).await;
                 }
-                other => return other,
+                // A saved result precedes the fence, so the earlier attempt had no effect.
+                done @ (Ok(_) | Err(StoreError::Fenced { .. })) => return done,
+                // A refused retry does not settle the earlier attempt.
+                Err(error) => return Err(unknown.unwrap_or(error)),
             }
         }
     }

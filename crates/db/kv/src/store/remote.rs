@@ -27,20 +27,28 @@ impl Remote {
             client: Client::new(&options)?,
         };
         options.timeout = OPEN_TIMEOUT;
-        let probe = Self {
-            client: Client::new(&options)?,
+        let probe = Client::new(&options)?;
+        let key = Bytes::from_static(PROBE_KEY);
+        let Err(failed) = probe.get(key, Consistency::Linearizable).await else {
+            return Ok(store);
         };
-        probe.get(PROBE_KEY).await.map_err(|error| match error {
-            StoreError::Unavailable { what } => StoreError::Unavailable {
-                what: format!(
-                    "no node serves at {}: {what}; start the cluster or correct the addresses",
-                    addresses.join(",")
-                )
-                .into(),
-            },
-            other => other,
-        })?;
-        Ok(store)
+        match failed.code {
+            // The cluster serves, and the user is limited to other keys.
+            Code::PermissionDenied => Ok(store),
+            Code::Unauthenticated => Err(StoreError::Invalid {
+                what: failed.message,
+            }),
+            _ => Err(match refused(failed) {
+                StoreError::Unavailable { what } => StoreError::Unavailable {
+                    what: format!(
+                        "no node serves at {}: {what}; start the cluster or correct the addresses",
+                        addresses.join(",")
+                    )
+                    .into(),
+                },
+                other => other,
+            }),
+        }
     }
 
     pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Found>, StoreError> {
