@@ -259,26 +259,29 @@ impl People {
         let token = token.ok_or(PeopleError::SignedOut)?;
         let (session_key, spent_key) = (self.key("session", &token), self.key("spent", &token));
         for _ in 0..ATTEMPTS {
-            let (entry, session, spent) = tokio::try_join!(
-                self.entry(&token.owner),
-                self.store.get(&session_key),
-                self.store.get(&spent_key),
-            )?;
+            let (entry, session) =
+                tokio::try_join!(self.entry(&token.owner), self.store.get(&session_key))?;
             let (Some(entry), Some(session)) = (entry, session) else {
                 return Err(PeopleError::SignedOut);
             };
             let stamp = entry.account.stamp;
-            let is_good = is_of(&session, &token, stamp)
-                || spent.is_some_and(|spent| is_of(&spent, &token, stamp));
-            if !is_good {
-                self.end(&token).await?;
-                return Err(PeopleError::SignedOut);
+            let is_current = is_of(&session, &token, stamp);
+            if !is_current {
+                // Read after the session, so that it includes the refresh that replaced the token.
+                let spent = self.store.get(&spent_key).await?;
+                if !spent.is_some_and(|spent| is_of(&spent, &token, stamp)) {
+                    self.end(&token).await?;
+                    return Err(PeopleError::SignedOut);
+                }
             }
             let (tokens, txn) = self.tokens(token.session, &token.owner, &entry.account);
-            let txn = txn
+            let mut txn = txn
                 .if_version(&session_key, session.version)
-                .if_version(&self.person_key(&token.owner), entry.version)
-                .put_for(&spent_key, &known(&token, stamp).encode(), SPENT_LIFE);
+                .if_version(&self.person_key(&token.owner), entry.version);
+            // Reusing a token does not extend its grace period.
+            if is_current {
+                txn = txn.put_for(&spent_key, &known(&token, stamp).encode(), SPENT_LIFE);
+            }
             if self.store.transact(&txn).await?.succeeded {
                 return Ok(tokens);
             }
