@@ -106,9 +106,14 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     cli_base::process::allow_many_files();
     // Installed before the node, which records metrics from its start.
     let recorder = Recorder::install().context("metrics cannot be collected")?;
-    let mut node = memory::start_small(Node::start(config))
-        .await
-        .with_context(|| format!("cannot start node {id}"))?;
+    // A node that joins or resyncs may wait for its peers for minutes.
+    let mut node = tokio::select! {
+        biased;
+        started = memory::start_small(Node::start(config)) => {
+            started.with_context(|| format!("cannot start node {id}"))?
+        }
+        () = signals.asked() => return Ok(ExitCode::SUCCESS),
+    };
     let frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;
     say!("listening: {}", frontends.addresses());
     let mut failed = node.failed();
