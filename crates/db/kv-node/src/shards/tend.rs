@@ -25,6 +25,9 @@ use crate::shards::backoff::PERIOD;
 use crate::shards::controller_sync::sync_controller;
 use crate::shards::migration_source::MigrationSource;
 
+/// The pause before another attempt to create a replica, such as on a full disk.
+const HOSTING_RETRY: core::time::Duration = core::time::Duration::from_secs(5);
+
 /// Maintains a node's groups for as long as it runs.
 pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     // The tasks end when the node stops, or when their group moves to other nodes.
@@ -34,6 +37,7 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     let mut news = handle.node().shards.watch();
     let mut controller = JoinSet::new();
     loop {
+        let mut has_failed = false;
         if handle.was_sharded() && controller.is_empty() {
             controller.spawn(sync_controller(handle.clone()));
         }
@@ -72,11 +76,13 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                     Ok(()) => tended.extend(tasks_of(&handle, *id).map(|tasks| (*id, tasks))),
                     Err(error) => {
                         tracing::error!("{own} can't host a replica of {id}: {}", describe(&error));
+                        has_failed = true;
                     }
                 }
             }
         }
         tokio::select! {
+            () = tokio::time::sleep(HOSTING_RETRY), if has_failed => {}
             changed = news.changed() => {
                 if changed.is_err() {
                     return;
