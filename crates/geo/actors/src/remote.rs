@@ -16,6 +16,7 @@ use core::fmt;
 use core::future::Future;
 use core::marker::PhantomData;
 use core::pin::Pin;
+use core::sync::atomic::{AtomicU64, Ordering};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -105,6 +106,7 @@ pub struct Node {
 
 struct Inner {
     life: u64,
+    links_opened: AtomicU64,
     connect: Connect,
     links: Mutex<Links>,
     names: Arc<Names>,
@@ -169,6 +171,7 @@ impl Node {
         Self {
             inner: Arc::new(Inner {
                 life,
+                links_opened: AtomicU64::new(0),
                 connect,
                 links: Mutex::default(),
                 inbound: Inbound::new(Arc::clone(&names)),
@@ -202,7 +205,10 @@ impl Node {
             if links.len() >= LINKS_MAX {
                 return Err(TooManyNodes);
             }
-            let link = Arc::new(Link::new(self.inner.life, address));
+            // Each link numbers its messages from 1, and two addresses may reach the same node.
+            let number = self.inner.links_opened.fetch_add(1, Ordering::Relaxed);
+            let sender = self.inner.life ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let link = Arc::new(Link::new(sender, address));
             let connect = Arc::clone(&self.inner.connect);
             let task = tokio::spawn(link::run(Arc::clone(&link), connect)).abort_handle();
             links.insert(address.into(), (link, task));
