@@ -19,6 +19,13 @@ pub use query::{Query, QueryMessage, Transaction, Unsent, WISH_AGAIN};
 /// The callback for a record that has become durable, or has failed.
 pub type Receipt = Box<dyn FnOnce(Result<(), Arc<str>>) + Send>;
 
+/// The records of one actor. Each depends on those before it, so none may follow a gap, although a
+/// small record still fits on a disk that was too full for a large one.
+#[derive(Clone, Debug, Default)]
+pub struct Sequence {
+    pub(crate) failure: Arc<std::sync::OnceLock<Arc<str>>>,
+}
+
 /// A region's write-ahead log and checkpoints.
 pub trait Journal: Send + Sync + 'static {
     /// Appends a record without blocking. Callbacks run in order, on any thread.
@@ -27,6 +34,20 @@ pub trait Journal: Send + Sync + 'static {
     ///
     /// Returns the callback if the log's queue is full.
     fn append(&self, record: Bytes, receipt: Receipt) -> Result<(), Receipt>;
+
+    /// As [`Self::append`], but the record fails if an earlier one of `sequence` has failed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::append`].
+    fn append_in(
+        &self,
+        _sequence: &Sequence,
+        record: Bytes,
+        receipt: Receipt,
+    ) -> Result<(), Receipt> {
+        self.append(record, receipt)
+    }
 
     /// Whether a checkpoint is due, so that the log can be compacted.
     fn wants_checkpoint(&self) -> bool;

@@ -20,7 +20,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 use wal::{Append, Base, Identity, Log, LogEntry, Options, Spares, WalError};
 
-use crate::actors::{Journal, Receipt};
+use crate::actors::{Journal, Receipt, Sequence};
 
 mod state_file;
 
@@ -171,7 +171,7 @@ struct Shared {
 }
 
 enum Item {
-    Record(Bytes, Receipt),
+    Record(Bytes, Receipt, Sequence),
     /// A checkpoint of this size covers every record up to this index.
     Compact(LogIndex, u64),
 }
@@ -248,11 +248,22 @@ impl Shared {
 
 impl Journal for Disk {
     fn append(&self, record: Bytes, receipt: Receipt) -> Result<(), Receipt> {
-        let offered = self.queue.try_send(Item::Record(record, receipt));
+        self.append_in(&Sequence::default(), record, receipt)
+    }
+
+    fn append_in(
+        &self,
+        sequence: &Sequence,
+        record: Bytes,
+        receipt: Receipt,
+    ) -> Result<(), Receipt> {
+        let offered = self
+            .queue
+            .try_send(Item::Record(record, receipt, sequence.clone()));
         match offered {
             Err(
-                TrySendError::Full(Item::Record(_, receipt))
-                | TrySendError::Disconnected(Item::Record(_, receipt)),
+                TrySendError::Full(Item::Record(_, receipt, _))
+                | TrySendError::Disconnected(Item::Record(_, receipt, _)),
             ) => Err(receipt),
             _ => Ok(()),
         }
@@ -270,8 +281,11 @@ impl Journal for Disk {
 
     fn begin_checkpoint(&self, position: u64) {
         self.shared.log_bytes.store(0, Ordering::Relaxed);
-        let begun = self.state.begin(position);
-        self.shared.is_writing_state.store(begun, Ordering::Relaxed);
+        // Set first, because a checkpoint that fails at once clears it.
+        self.shared.is_writing_state.store(true, Ordering::Relaxed);
+        if !self.state.begin(position) {
+            self.shared.end_state(None);
+        }
     }
 
     fn add_to_checkpoint(&self, record: &Bytes) -> bool {
@@ -300,15 +314,15 @@ impl Writer {
         let mut waiting = None;
         while let Some(item) = waiting.take().or_else(|| self.next(items)) {
             match item {
-                Item::Record(record, receipt) => {
+                Item::Record(record, receipt, sequence) => {
                     let mut bytes = record.len();
-                    let mut records = vec![(record, receipt)];
+                    let mut records = vec![(record, receipt, sequence)];
                     while bytes < BATCH_BYTES
                         && let Ok(item) = items.try_recv()
                     {
-                        if let Item::Record(record, receipt) = item {
+                        if let Item::Record(record, receipt, sequence) = item {
                             bytes += record.len();
-                            records.push((record, receipt));
+                            records.push((record, receipt, sequence));
                         } else {
                             waiting = Some(item);
                             break;
@@ -345,10 +359,16 @@ impl Writer {
         });
     }
 
-    fn write(&mut self, records: Vec<(Bytes, Receipt)>) {
+    fn write(&mut self, mut records: Vec<(Bytes, Receipt, Sequence)>) {
+        for (_, receipt, sequence) in records.extract_if(.., |it| it.2.failure.get().is_some()) {
+            receipt(Err(sequence.failure.get().cloned().unwrap_or_default()));
+        }
+        if records.is_empty() {
+            return;
+        }
         let mut entries = Vec::with_capacity(records.len());
         let mut bytes = 0;
-        for (record, _) in &records {
+        for (record, ..) in &records {
             bytes += record.len() as u64;
             entries.push(LogEntry {
                 index: self.last.plus(entries.len() as u64 + 1),
@@ -367,7 +387,10 @@ impl Writer {
         };
         self.failures.note(&outcome);
         self.may_release = outcome.is_ok();
-        for (_, receipt) in records {
+        for (_, receipt, sequence) in records {
+            if let Err(error) = &outcome {
+                sequence.failure.get_or_init(|| Arc::clone(error));
+            }
             receipt(outcome.clone());
         }
         if let Some(shared) = self.shared.upgrade() {

@@ -13,7 +13,7 @@ use geo_core::{
     Vector, Warning, WriteBuffer,
 };
 
-use crate::actors::{Journal, Net, QueryMessage, Wall};
+use crate::actors::{Journal, Net, QueryMessage, Sequence, Wall};
 
 /// The limits on keys and bytes in one checkpoint step. A single key may exceed the byte limit.
 const STEP_KEYS: usize = 2_048;
@@ -99,6 +99,7 @@ pub struct Hub {
     refused: VecDeque<(u64, Bytes)>,
     /// After a failed write, nothing is logged until the next tick.
     pauses: bool,
+    sequence: Sequence,
     checkpoint: Checkpoint,
     /// Requests for snapshots that wait for the actors to report their writes.
     snapshots: Vec<Reply<Snapshot>>,
@@ -144,6 +145,7 @@ impl Hub {
             writing: VecDeque::new(),
             refused: VecDeque::new(),
             pauses: false,
+            sequence: Sequence::default(),
             checkpoint: Checkpoint::None,
             snapshots: Vec::new(),
             net,
@@ -202,7 +204,7 @@ impl Hub {
             && self.refused.is_empty()
         {
             while let Some((ticket, record)) = self.unwritten.front()
-                && append(context, journal.as_ref(), *ticket, record)
+                && append(context, journal.as_ref(), &self.sequence, *ticket, record)
             {
                 self.writing.extend(self.unwritten.pop_front());
             }
@@ -236,6 +238,7 @@ impl Hub {
             self.refused.append(&mut self.unwritten);
             self.unwritten = core::mem::take(&mut self.refused);
             self.pauses = true;
+            self.sequence = Sequence::default();
         }
     }
 
@@ -307,6 +310,7 @@ fn vectors(region: &Region) -> Record {
 fn append(
     context: &Context<'_, HubMessage>,
     journal: &dyn Journal,
+    sequence: &Sequence,
     ticket: u64,
     record: &Bytes,
 ) -> bool {
@@ -314,7 +318,9 @@ fn append(
         return false;
     };
     let receipt = move |outcome| place.tell(HubMessage::Written(ticket, outcome));
-    journal.append(record.clone(), Box::new(receipt)).is_ok()
+    journal
+        .append_in(sequence, record.clone(), Box::new(receipt))
+        .is_ok()
 }
 
 impl Actor for Hub {

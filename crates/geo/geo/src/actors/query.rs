@@ -19,7 +19,9 @@ use parking_lot::Mutex;
 use stdx::Instant;
 use tokio::sync::mpsc;
 
-use crate::actors::{Answer, Answers, Batch, Event, HubMessage, Journal, Operation, Refusal, Wall};
+use crate::actors::{
+    Answer, Answers, Batch, Event, HubMessage, Journal, Operation, Refusal, Sequence, Wall,
+};
 use idempotency::outcome_of;
 pub(crate) use transaction::Mode;
 pub use transaction::Transaction;
@@ -97,6 +99,7 @@ pub struct Query {
     tickets: u64,
     /// A log write has failed, and the records queued after it have yet to fail.
     is_failing: bool,
+    sequence: Sequence,
     waiting: Vec<Call>,
     inquired_at: Instant,
     /// Idempotency keys whose records are not durable yet.
@@ -166,6 +169,7 @@ impl Query {
             // Outcomes of writes from before a panic match no current record.
             tickets: start << 32,
             is_failing: false,
+            sequence: Sequence::default(),
             waiting: Vec::new(),
             inquired_at: Instant::EPOCH,
             keys_in_flight: BTreeSet::new(),
@@ -416,7 +420,10 @@ impl Query {
         };
         let ticket = self.tickets + 1;
         let told = move |outcome| place.tell(QueryMessage::Written(ticket, outcome));
-        if journal.append(record.encode(), Box::new(told)).is_ok() {
+        if journal
+            .append_in(&self.sequence, record.encode(), Box::new(told))
+            .is_ok()
+        {
             self.tickets = ticket;
             self.queued_bytes = 0;
             let batches = core::mem::take(&mut self.queued);
@@ -439,6 +446,7 @@ impl Query {
         if self.is_failing && self.writing.is_empty() {
             // The queued batches depend on writes that failed.
             self.is_failing = false;
+            self.sequence = Sequence::default();
             for pending in core::mem::take(&mut self.queued) {
                 pending.refuse(&Refusal::Busy);
             }
