@@ -36,6 +36,9 @@ const FLIGHTS_MAX: usize = 12;
 /// Feed positions examined for one packet.
 const SCAN_MAX: usize = 1 << 18;
 
+/// With this many unlogged packets from a peer's earlier sessions, its new ones are treated as lost.
+const SUPERSEDED_PACKETS_MAX: usize = 48;
+
 impl Region {
     pub(super) fn receive(&mut self, moment: Moment, bytes: &[u8]) -> Result<(), Malformed> {
         let (mut packet, marks) = Packet::decode_marked(bytes)?;
@@ -73,6 +76,15 @@ impl Region {
         };
         if !peer.expects(&data) {
             peer.owes = true;
+            return;
+        }
+        // While the disk is full, the sender repeats its backlog in one session after another.
+        let pending = self
+            .pending_records
+            .iter()
+            .filter_map(|it| it.packet.as_ref());
+        let superseded = pending.filter(|it| it.from == from && it.session != data.session);
+        if superseded.count() >= SUPERSEDED_PACKETS_MAX {
             return;
         }
         let is_future = |change: &Change| self.clocks.is_future(moment, change.entry.stamp.time);
