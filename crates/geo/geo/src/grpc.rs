@@ -124,6 +124,9 @@ fn gone(error: AskError) -> Status {
     }
 }
 
+/// The most bytes that one request stores in a set.
+const SET_CHANGE_BYTES_MAX: usize = 128 << 20;
+
 fn unexpected_reply() -> Status {
     Status::internal("unexpected reply from the actor")
 }
@@ -135,13 +138,13 @@ fn status_of(refusal: &Refusal) -> Status {
         | Refusal::Behind
         | Refusal::Gone
         | Refusal::Loading
-        | Refusal::NameTaken => Status::unavailable(text),
+        | Refusal::NameTaken => guard::rejected(Status::unavailable(text)),
         Refusal::KeyReused(_) => Status::invalid_argument(text),
         Refusal::Busy => Status::resource_exhausted(text),
         Refusal::Disk(_) | Refusal::Unknown => Status::aborted(text),
         Refusal::Overflow(_) => Status::failed_precondition(text),
         Refusal::Account(AccountError::Elsewhere(_) | AccountError::Unconfirmed) => {
-            Status::unavailable(text)
+            guard::rejected(Status::unavailable(text))
         }
         Refusal::Account(_) => Status::failed_precondition(text),
     }
@@ -326,6 +329,13 @@ impl Query for QueryService {
         }
         let request = request.into_inner();
         let set = key(request.set)?;
+        // The name of the set is stored with each member.
+        let members = request.add.iter().chain(&request.remove);
+        if members.map(|it| set.len() + it.len()).sum::<usize>() > SET_CHANGE_BYTES_MAX {
+            let text =
+                "the members, each with the name of the set, exceed 128 MiB: send fewer at once";
+            return Err(Status::invalid_argument(text));
+        }
         let add = request.add.into_iter().map(|member| (member, true));
         let changes = add.chain(request.remove.into_iter().map(|member| (member, false)));
         let operation = |(member, is_in)| Ok(Operation::Member(set.clone(), short(member)?, is_in));

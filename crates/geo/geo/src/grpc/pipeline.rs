@@ -97,16 +97,27 @@ fn batch_of(
     Ok((batch, answer))
 }
 
+/// The most bytes of values in one response.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
 async fn response(answer: oneshot::Receiver<Answers>) -> Response {
     let outcome = answer.await;
     let outcome =
         outcome.map_err(|_| Status::aborted("the outcome is unknown: the actor failed"))?;
     Ok(match outcome {
-        Ok((answers, session)) => pb::PipelineResponse {
-            results: answers.into_iter().map(result).collect(),
-            error: String::new(),
-            session: session.encode(),
-        },
+        Ok((answers, session)) => {
+            let mut results: Vec<_> = answers.into_iter().map(result).collect();
+            let mut error = String::new();
+            if results.iter().map(|it| it.value.len()).sum::<usize>() > RESPONSE_BYTES_MAX {
+                results.clear();
+                error += "the values exceed 256 MiB: read fewer at once; any writes were executed";
+            }
+            pb::PipelineResponse {
+                results,
+                error,
+                session: session.encode(),
+            }
+        }
         Err(refusal) => pb::PipelineResponse {
             error: status_of(&refusal).message().to_owned(),
             ..pb::PipelineResponse::default()

@@ -1,8 +1,10 @@
 //! `Query.Watch`: the current keys, followed by their changes.
 
+use std::sync::Arc;
+
 use actors::{ActorRef, Reply};
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
 use crate::actors::{Answer, Batch, Event, Operation, QueryMessage};
@@ -12,6 +14,9 @@ use crate::users::Caller;
 /// The limit on changes queued for one client. A slower client loses its watch, and must restart
 /// it.
 const EVENTS_MAX: usize = 1 << 16;
+
+/// The same in bytes of keys and values.
+const EVENT_BYTES_MAX: usize = 256 << 20;
 
 type Response = Result<pb::WatchResponse, Status>;
 
@@ -44,7 +49,9 @@ async fn tell(
 ) -> Result<(), Status> {
     let stopping = |_| Status::unavailable("the region is stopping");
     // Subscribes first, so that changes made during the listing follow it.
-    let (watcher, mut changes) = mpsc::channel::<Event>(EVENTS_MAX);
+    let (watcher, unmeasured) = mpsc::channel::<Event>(EVENTS_MAX);
+    let (measured, mut changes) = mpsc::channel(EVENTS_MAX);
+    tokio::spawn(limit_bytes(unmeasured, measured));
     let watch = QueryMessage::Watch(request.prefix.clone(), watcher);
     actor.send(watch).await.map_err(stopping)?;
     if !request.only_changes {
@@ -65,12 +72,15 @@ async fn tell(
             event = changes.recv() => event,
             () = to.closed() => return Ok(()),
         };
-        let Some(Event {
-            key,
-            value,
-            is_news,
-            ..
-        }) = event
+        let Some((
+            Event {
+                key,
+                value,
+                is_news,
+                ..
+            },
+            _charge,
+        )) = event
         else {
             return Err(Status::resource_exhausted(
                 "the watcher fell too far behind: start a new watch",
@@ -88,6 +98,23 @@ async fn tell(
         if to.send(Ok(response)).await.is_err() {
             return Ok(());
         }
+    }
+}
+
+/// Forwards events, until those that wait exceed a limit or either side ends.
+async fn limit_bytes(
+    mut from: mpsc::Receiver<Event>,
+    to: mpsc::Sender<(Event, OwnedSemaphorePermit)>,
+) -> Option<()> {
+    let room = Arc::new(Semaphore::new(EVENT_BYTES_MAX));
+    loop {
+        let event = tokio::select! {
+            event = from.recv() => event?,
+            () = to.closed() => return None,
+        };
+        let bytes = event.key.len() + event.value.as_ref().map_or(0, Bytes::len);
+        let charge = Arc::clone(&room).try_acquire_many_owned(u32::try_from(bytes).ok()?);
+        to.try_send((event, charge.ok()?)).ok()?;
     }
 }
 
