@@ -14,7 +14,7 @@ const LABEL: &str = "app.kubernetes.io/instance";
 /// How long the cluster keeps a Job that has failed.
 const TTL_SECONDS: u32 = 300;
 
-/// Reasons for which a container waits for ever. They do not count as failures of the Job.
+/// A reason for which a container waits for ever on any node. It does not fail the Job.
 const BAD_IMAGE: &str = "InvalidImageName";
 
 #[derive(Debug)]

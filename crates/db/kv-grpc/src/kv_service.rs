@@ -459,7 +459,7 @@ fn get(view: &ReadView<'_>, key: &[u8]) -> Result<Result<pb::GetResponse, Status
         .as_ref()
         .is_some_and(|it| it.meta.kind.is_collection())
     {
-        return Ok(Err(status::of_reply(kv_core::ReplyError::WrongType)));
+        return Ok(Err(status::of_reply(ReplyError::WrongType)));
     }
     Ok(Ok(pb::GetResponse {
         value: found.map(|found| {

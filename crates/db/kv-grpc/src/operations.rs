@@ -183,11 +183,10 @@ fn encode_plain(operation: &Operation, batch: &mut Batch) -> Result<(), Status> 
             });
         }
         Operation::Delete(delete) => {
-            if delete.keys.len() > COMMAND_KEYS_MAX {
-                return Err(Status::invalid_argument(format!(
-                    "{} keys exceed the limit of {COMMAND_KEYS_MAX}",
-                    delete.keys.len()
-                )));
+            let count = delete.keys.len();
+            if count > COMMAND_KEYS_MAX {
+                let text = format!("{count} keys exceed the limit of {COMMAND_KEYS_MAX}");
+                return Err(Status::invalid_argument(text));
             }
             delete.keys.iter().try_for_each(|key| check_key(key))?;
             batch.push(&Command::Delete {

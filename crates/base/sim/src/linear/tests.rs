@@ -191,9 +191,9 @@ fn many_unanswered_compare_and_sets_are_decided() {
         let mut calls = vec![put((0, 1), "1"), get((100, 101), read)];
         calls.extend((2..50).map(|at| set_if((at, at), "3", "4", Outcome::Unknown)));
         if is_linearizable {
-            passes(calls)
+            passes(calls);
         } else {
-            fails(calls)
+            fails(calls);
         }
     }
     let chain = |at, old, new| set_if((at, at), old, new, Outcome::Unknown);
