@@ -66,6 +66,9 @@ pub struct Group<H: Host> {
     /// Applied indexes with the bytes applied until then, every [`Config::mark_bytes`]: the
     /// possible compaction points.
     marks: VecDeque<(LogIndex, u64)>,
+    /// The followers that have needed a snapshot and still lag, each with its last message at the
+    /// previous compaction.
+    resyncing: BTreeMap<NodeId, Instant>,
     /// When the log cache was last aged, and the applied bytes then.
     cache_aged: (Instant, u64),
     saturation: Option<Saturation>,
@@ -101,6 +104,7 @@ impl<H: Host> Group<H> {
             tick: None,
             tick_not_before: Instant::EPOCH,
             applied_bytes: 0,
+            resyncing: BTreeMap::new(),
             marks: VecDeque::from([(applied, 0)]),
             cache_aged: (Instant::EPOCH, 0),
             saturation: None,

@@ -135,7 +135,7 @@ pub(crate) struct Settings {
     /// Changed data after which the storage engine is checkpointed [default: 64 MiB]
     #[arg(long, env = "KONTIKI_CHECKPOINT_DIRTY", value_name = "SIZE")]
     checkpoint_dirty: Option<ByteSize>,
-    /// Maximum log retained per group, so that lagging nodes need no snapshot [default: 64 MiB]
+    /// Log retained per group, so that lagging nodes need no snapshot [default: 64 MiB]
     #[arg(long, env = "KONTIKI_LOG_KEEP", value_name = "SIZE")]
     log_keep: Option<ByteSize>,
 }

@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 
-use raft::LogBase;
+use raft::{LogBase, PeerProgress, ProgressState};
 use stdx::{Instant, LogIndex};
 
 use super::Group;
@@ -71,16 +71,35 @@ impl<H: Host> Group<H> {
     }
 
     /// The bytes of log to retain when it may be compacted through an index.
-    fn log_kept(&self, through: LogIndex) -> u64 {
+    fn log_kept(&mut self, through: LogIndex) -> u64 {
         if self.host.is_disk_full() {
             return 0;
         }
         let keep = self.config.log_keep;
         let followers = self.raft.progress();
+        if self.is_resyncing(&followers, through) {
+            // Otherwise a transfer that outlasts `keep` bytes of writes would repeat for ever.
+            return keep.max(self.host.data_bytes());
+        }
         if followers.iter().any(|peer| peer.matched < through) {
             // The follower is up, or will be back soon and resume where it was.
             return keep;
         }
         keep.min(self.host.data_bytes())
+    }
+
+    /// Whether a follower receives a snapshot or the entries after it, and has been heard since the
+    /// previous call.
+    fn is_resyncing(&mut self, followers: &[PeerProgress], through: LogIndex) -> bool {
+        let before = core::mem::take(&mut self.resyncing);
+        let mut is_live = false;
+        for peer in followers.iter().filter(|peer| peer.matched < through) {
+            let heard = before.get(&peer.id);
+            if heard.is_some() || peer.state == ProgressState::Snapshot {
+                is_live |= heard.is_none_or(|heard| *heard < peer.last_heard);
+                self.resyncing.insert(peer.id, peer.last_heard);
+            }
+        }
+        is_live
     }
 }

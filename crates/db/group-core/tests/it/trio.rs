@@ -39,6 +39,7 @@ pub(crate) struct Notebook {
     /// The number of submissions in each entry.
     pub(crate) entries: Vec<usize>,
     pub(crate) deadline: Option<u64>,
+    pub(crate) data_bytes: u64,
     pub(crate) is_disk_full: bool,
     pub(crate) is_saturated: bool,
     pub(crate) is_alone: bool,
@@ -101,7 +102,7 @@ impl Host for Notebook {
     }
 
     fn data_bytes(&self) -> u64 {
-        0
+        self.data_bytes
     }
 
     fn now_ms(&self) -> u64 {

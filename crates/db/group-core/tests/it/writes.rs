@@ -283,6 +283,31 @@ fn log_is_kept_for_a_follower_that_lags_unless_the_disk_is_full() {
 }
 
 #[test]
+fn log_is_kept_for_a_live_follower_that_receives_a_snapshot() {
+    let mut trio = Trio::new(CONFIG);
+    trio.groups[0].host.data_bytes = 1_000;
+    let is_compacted_after_a_write = |trio: &mut Trio| {
+        trio.submit(0, 1, 1);
+        (0..200).for_each(|_| trio.pass(MS));
+        let applied = trio.groups[0].raft.applied();
+        trio.groups[0].compact(applied).is_some()
+    };
+    trio.away = Some(2);
+    assert!(is_compacted_after_a_write(&mut trio));
+    trio.away = None;
+    trio.until(|trio| {
+        let followers = trio.groups[0].raft.progress();
+        followers
+            .iter()
+            .any(|it| it.state == raft::ProgressState::Snapshot)
+    });
+    assert!(!is_compacted_after_a_write(&mut trio));
+    assert!(!is_compacted_after_a_write(&mut trio));
+    trio.away = Some(2);
+    assert!(is_compacted_after_a_write(&mut trio));
+}
+
+#[test]
 fn an_old_entry_stays_cached_only_while_a_follower_lacks_it() {
     let mut trio = Trio::new(CONFIG);
     trio.away = Some(2);
