@@ -81,8 +81,9 @@ pub enum StartError {
     /// The log and the state machine are inconsistent.
     #[error(
         "the state machine in {} is at {applied}, but the log ends at {last} and no snapshot \
-         explains it: parts of the data directory are missing or of different age; restore all of \
-         it from one backup, or remove the node and add it again with an empty directory", dir.display()
+         explains it: parts of the data directory are missing or of different age; start it \
+         with an empty directory and run `kontiki member replace`, or, if it is the only node, \
+         restore a backup", dir.display()
     )]
     Mismatch {
         /// The directory.

@@ -29,7 +29,7 @@ const VERSION_LINE: &str = "kontiki-lost 1\n";
 const RETURNS: &str = "kontiki-lost 1\nreturns\n";
 
 /// The interval between checks whether the group has removed this node.
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Marks a group's directory as untrustworthy.
 pub(crate) fn lose(dir: &Path) -> io::Result<()> {

@@ -608,16 +608,17 @@ async fn promote_when_ready(
             Err(error) => tracing::debug!("could not request promotion from {leader}: {error}"),
         }
     }
-    let Some(runner) = runner.upgrade() else {
-        return;
-    };
-    let running = runner.running.lock();
-    let Some(running) = &*running else { return };
-    if let Err(error) = running.data.set_identity(&disk::Identity {
+    let joined = disk::Identity {
         joining: false,
         ..found
-    }) {
-        return tracing::warn!("{}", describe(&error));
+    };
+    let saved = runner.upgrade().and_then(|runner| {
+        let running = runner.running.lock();
+        Some(running.as_ref()?.data.set_identity(&joined))
+    });
+    match saved {
+        Some(Ok(())) => repair::forget(&handle.node().config.data_dir).await,
+        Some(Err(error)) => tracing::warn!("{}", describe(&error)),
+        None => {}
     }
-    repair::forget(&running.data);
 }
