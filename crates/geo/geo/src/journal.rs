@@ -475,6 +475,23 @@ mod tests {
     }
 
     #[test]
+    fn a_record_after_a_failed_one_of_its_sequence_is_not_logged() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, _) = open(dir.path(), 0).unwrap();
+        let sequence = Sequence::default();
+        sequence.failure.set("no space".into()).unwrap();
+        let (done, is_done) = sync_channel(1);
+        let receipt = Box::new(move |outcome| done.send(outcome).unwrap());
+        assert!(
+            disk.append_in(&sequence, record(1, "a").encode(), receipt)
+                .is_ok()
+        );
+        append(&disk, &record(2, "b"));
+        assert_eq!(is_done.recv().unwrap(), Err("no space".into()));
+        assert_eq!(reopen(dir.path(), disk).unwrap().0.position(), 1);
+    }
+
+    #[test]
     fn a_failed_checkpoint_frees_its_space() {
         let dir = tempfile::tempdir().unwrap();
         let (disk, _) = open(dir.path(), 0).unwrap();

@@ -155,3 +155,33 @@ async fn below_its_feature_level_a_read_fetches_the_value() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn info_in_a_transaction_does_not_deadlock_with_writes() {
+    let cluster = TestCluster::started(1).await;
+    let writer = with_client(&cluster, |client| {
+        for _ in 0..20 {
+            client.send("INCR n\r\n".repeat(500).as_bytes());
+            (0..500).for_each(|_| drop(client.receive()));
+        }
+        assert_eq!(client.line("GET n"), "$5 10000");
+    });
+    let reader = with_client(&cluster, |client| {
+        for _ in 0..200 {
+            assert_eq!(transaction(client, &["INFO", "GET n", "INFO"]).len(), 3);
+        }
+    });
+    tokio::join!(writer, reader);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_transaction_has_a_bounded_reply() {
+    with_client(&TestCluster::started(1).await, |client| {
+        assert_eq!(client.line("SETRANGE k 15999999 x"), ":16000000");
+        let replies = transaction(client, &["GET k"; 35]);
+        assert!(!matches!(replies[33], Value::Error(_)));
+        let refusal = "-ERR the reply exceeds 512 MiB; ask for less at a time";
+        assert_eq!(show(&replies[34]), refusal);
+    })
+    .await;
+}

@@ -366,6 +366,14 @@ async fn transactions_run_at_one_moment_or_not_at_all() {
         GET a => $1 2
         MULTI => +OK
         SET a 6 => +QUEUED
+        EXEC now => -EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command
+        GET a => $1 2
+        MULTI => +OK
+        SET a 6 => +QUEUED
+        KONTIKI.FENCE lock x EXEC => -EXECABORT Transaction discarded because of: value is not an integer or out of range
+        GET a => $1 2
+        MULTI => +OK
+        SET a 6 => +QUEUED
         DISCARD => +OK
         GET a => $1 2
         MULTI => +OK

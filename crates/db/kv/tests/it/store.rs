@@ -166,6 +166,9 @@ async fn exercise_lists(store: &Store) {
 async fn a_directory_does_what_a_store_promises() {
     let dir = TempDir::new().unwrap();
     let store = open(&directory(&dir)).await;
+    // No replica could decode this name.
+    let refused = store.fenced(&[b'x'; 1025], 1).put(b"k", b"v").await;
+    assert!(matches!(refused, Err(StoreError::Invalid { .. })));
     exercise(&store).await;
     within("closing", store.close()).await.unwrap();
 }

@@ -189,3 +189,18 @@ async fn the_queue_for_a_node_is_bounded() {
     remote.tell(&Large(32 << 20)).unwrap();
     assert_eq!(remote.tell(&Large(32 << 20)), Err(RemoteError::Full));
 }
+
+#[tokio::test]
+async fn two_addresses_of_one_node_both_deliver() {
+    testkit::clock::go_virtual();
+    let mut receiver = Receiver::start("127.0.0.1:0", 100);
+    let alias = Relay::start(&receiver.address, LATENCY);
+    let node = Node::new(1);
+    for (number, address) in (0..).zip([receiver.address.clone(), alias.address()]) {
+        let remote = node.remote(&address, "numbers").unwrap();
+        remote.tell(&Number(number)).unwrap();
+        timeout(LIMIT, receiver.expect(number..=number))
+            .await
+            .unwrap();
+    }
+}
