@@ -305,20 +305,16 @@ impl FjallEngine {
                 located.push(key);
             }
             let mut state = self.state.write();
-            let live = &mut *state;
-            live.store.slots.warm(keys.iter().copied());
-            live.store
+            let State { machine, store, .. } = &mut *state;
+            store.slots.warm(keys.iter().copied());
+            store
                 .recent_replies
                 .warm(chunk.iter().filter_map(|command| match command {
                     Command::Once(once) => Some(once.name.bytes),
                     _ => None,
                 }));
-            let machine = &mut live.machine;
-            let mut table = Recorded {
-                table: &mut live.store,
-                changes,
-            };
-            let mut at = 0;
+            let table = store;
+            let (mut table, mut at) = (Recorded { table, changes }, 0);
             while let Some(command) = chunk.get(at) {
                 if let Some(replies) = &mut replies {
                     limit.enforce(replies);

@@ -11,6 +11,7 @@ use cli_base::{note, say};
 use kv::client::shard_change::Change;
 use kv::client::{Client, Configuration, Outcome, StatusResponse};
 use kv::config::is_address;
+use kv_proto::admin::v1::Member;
 use kv_proto::shard::v1 as pb;
 use tokio::time::sleep;
 use tonic::Code;
@@ -97,7 +98,7 @@ async fn check_majority_without(client: &Client, status: &StatusResponse, id: u6
         .filter_map(|(_, it)| Some(it.ok()?.node_id))
         .collect();
     // The leader knows the clock of a node that it hears, also if this host cannot reach that node.
-    let is_down = |it: &&pb::Member| !live.contains(&it.node_id) && it.clock_ahead_ms.is_none();
+    let is_down = |it: &&Member| !live.contains(&it.node_id) && it.clock_ahead_ms.is_none();
     let others = status
         .members
         .iter()

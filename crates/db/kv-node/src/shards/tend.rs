@@ -1,6 +1,7 @@
 //! Background maintenance of a node's groups: which replicas it hosts, and the tasks of their
 //! leaders.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::shards::ShiftStep;
@@ -26,7 +27,7 @@ use crate::shards::controller_sync::sync_controller;
 use crate::shards::migration_source::MigrationSource;
 
 /// The pause before another attempt to create a replica, such as on a full disk.
-const HOSTING_RETRY: core::time::Duration = core::time::Duration::from_secs(5);
+const HOSTING_RETRY: Duration = Duration::from_secs(5);
 
 /// Maintains a node's groups for as long as it runs.
 pub(crate) async fn tend_groups(handle: ReplicaHandle) {
@@ -82,7 +83,7 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(HOSTING_RETRY), if has_failed => {}
+            () = sleep(HOSTING_RETRY), if has_failed => {}
             changed = news.changed() => {
                 if changed.is_err() {
                     return;

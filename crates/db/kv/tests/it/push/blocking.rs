@@ -42,6 +42,21 @@ async fn redis_gives_the_same_replies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_that_arrive_while_a_client_is_blocked_use_its_database() {
+    let site = Site::of(1).await;
+    let (mut producer, mut worker) = (site.connect(n(1)).await, site.connect(n(1)).await);
+    producer.send("SET k zero \n SELECT 1 \n SET k one").await;
+    producer.expect(&["OK"; 3]).await;
+    assert_eq!(worker.call("SELECT 1").await, "OK");
+    let list = format!("CLIENT LIST ID {}", worker.call("CLIENT ID").await);
+    worker.send("BLPOP l 0 \n GET k").await;
+    producer.until(&list, "flags=b").await;
+    worker.send("GET k").await;
+    producer.write("RPUSH l x").await;
+    worker.expect(&["[l x]", "one", "one"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_all_nodes_are_served_in_arrival_order_from_keys_of_all_groups() {
     let site = Site::sharded().await;
     let [a, b, c] = site.key_per_group().await;
