@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use crate::disk::group_dir;
 use crate::error::describe;
 use crate::node::handle::ReplicaHandle;
+use crate::node::hosting;
 use crate::node::inbox::{Control, Step};
 use crate::node::left::{self, Memory};
 use crate::shards::ShardError;
@@ -29,7 +30,7 @@ const VERSION_LINE: &str = "kontiki-lost 1\n";
 const RETURNS: &str = "kontiki-lost 1\nreturns\n";
 
 /// The interval between checks whether the group has removed this node.
-pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Marks a group's directory as untrustworthy.
 pub(crate) fn lose(dir: &Path) -> io::Result<()> {
@@ -38,6 +39,15 @@ pub(crate) fn lose(dir: &Path) -> io::Result<()> {
 
 pub(crate) fn is_lost(dir: &Path) -> bool {
     dir.join("LOST").exists()
+}
+
+/// Waits until every group has replaced its lost replica. One that cannot may have its latest
+/// entries only in the damaged log.
+pub(crate) async fn all_renewed(data_dir: &Path) {
+    let is_renewed = |(group, _): &(GroupId, _)| !is_lost(&group_dir(data_dir, *group));
+    while !hosting::on_disk(data_dir).is_ok_and(|groups| groups.iter().all(is_renewed)) {
+        sleep(LOOK_PAUSE).await;
+    }
 }
 
 /// Why a group is not resynced yet.

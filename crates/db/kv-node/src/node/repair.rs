@@ -187,13 +187,8 @@ fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// Deletes the damaged files once every group has replaced its lost replica. A group that cannot
-/// may have its latest entries only in those files.
-pub(crate) async fn forget(data: &Path) {
-    let is_lost = |(group, _): &(GroupId, _)| renewing::is_lost(&group_dir(data, *group));
-    while hosting::on_disk(data).is_ok_and(|groups| groups.iter().any(is_lost)) {
-        tokio::time::sleep(renewing::LOOK_PAUSE).await;
-    }
+/// Deletes the damaged files once the node has caught up.
+pub(crate) fn forget(data: &DataDir) {
     match fs::remove_dir_all(data.join(ASIDE)) {
         Ok(()) => tracing::info!("resync complete; removed the damaged files"),
         Err(error) if error.kind() == ErrorKind::NotFound => {}

@@ -35,6 +35,7 @@ use crate::node::join::{JOIN_PAUSE, ask_in_turn};
 use crate::node::log_writer::{LogQueue, LogWriter, Room};
 use crate::node::peer_endpoint::PeerEndpoint;
 use crate::node::recovery::{Recovery, recover};
+use crate::node::renewing;
 use crate::node::replica::Replicas;
 use crate::node::reports::Reports;
 use crate::node::runner::{Queues, Runner, Running, spawn};
@@ -608,17 +609,18 @@ async fn promote_when_ready(
             Err(error) => tracing::debug!("could not request promotion from {leader}: {error}"),
         }
     }
-    let joined = disk::Identity {
+    // The node counts as joining until then, so that a restart resumes here.
+    renewing::all_renewed(&handle.node().config.data_dir).await;
+    let Some(runner) = runner.upgrade() else {
+        return;
+    };
+    let running = runner.running.lock();
+    let Some(running) = &*running else { return };
+    if let Err(error) = running.data.set_identity(&disk::Identity {
         joining: false,
         ..found
-    };
-    let saved = runner.upgrade().and_then(|runner| {
-        let running = runner.running.lock();
-        Some(running.as_ref()?.data.set_identity(&joined))
-    });
-    match saved {
-        Some(Ok(())) => repair::forget(&handle.node().config.data_dir).await,
-        Some(Err(error)) => tracing::warn!("{}", describe(&error)),
-        None => {}
+    }) {
+        return tracing::warn!("{}", describe(&error));
     }
+    repair::forget(&running.data);
 }
