@@ -3,7 +3,7 @@
 //! A read joins the batch if writes are waiting before it, or if its keys may be elsewhere. It then
 //! runs where they are: at its position in the log, at the leader, or on the shards that own them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use kv_commands::arguments::unsigned;
@@ -40,7 +40,7 @@ pub(super) struct Budget {
     /// The batch has one command, which may need the executor: see [`Self::admits`].
     is_alone: bool,
     /// The strings that are written at a large offset, and the sum of their lengths.
-    long_strings: (BTreeSet<Vec<u8>>, usize),
+    long_strings: (BTreeMap<Vec<u8>, usize>, usize),
 }
 
 impl Budget {
@@ -62,6 +62,7 @@ impl Budget {
             || databases::is_changed_by(spec);
         if !is_waiting {
             self.is_alone = is_alone;
+            self.long_strings = (BTreeMap::new(), 0);
         }
         let fits = spec.growth != Growth::Unbounded || self.add_long_string(spec, request);
         !is_waiting || fits && !(is_alone || self.is_alone)
@@ -70,19 +71,12 @@ impl Budget {
     /// Counts the string that a write at an offset creates, and returns false if the batch is full.
     /// All records that one log entry writes are in memory together.
     fn add_long_string(&mut self, spec: &Spec, request: &Request<'_>) -> bool {
-        let (position, units_per_byte) = match spec.name {
-            "setrange" => (2, 1),
-            "setbit" => (2, 8),
-            "bitfield" => (4, 8),
-            _ => return true,
-        };
-        let offset = request.get(position).and_then(|it| unsigned(it).ok());
-        let length = usize::try_from(offset.unwrap_or(0) / units_per_byte).unwrap_or(usize::MAX);
-        let (keys, bytes) = &mut self.long_strings;
-        if length > limits::CREATED_BYTES_MAX / limits::BATCH_COMMANDS_MAX
-            && keys.insert(request[1].to_vec())
-        {
-            *bytes += length.min(VALUE_BYTES_MAX);
+        let length = length_written(spec, request);
+        let (lengths, bytes) = &mut self.long_strings;
+        if length > limits::CREATED_BYTES_MAX / limits::BATCH_COMMANDS_MAX {
+            let counted = lengths.entry(request[1].to_vec()).or_default();
+            *bytes += length.saturating_sub(*counted);
+            *counted = length.max(*counted);
         }
         *bytes <= limits::CREATED_BYTES_MAX
     }
@@ -116,6 +110,28 @@ impl Budget {
         }
         self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX
     }
+}
+
+/// The largest offset in bytes at which a command may write into a string; 0 if it has none.
+fn length_written(spec: &Spec, request: &Request<'_>) -> usize {
+    let number = |digits: &[u8]| unsigned(digits).unwrap_or(0);
+    let bits = match spec.name {
+        "setrange" => number(&request[2]).saturating_mul(8),
+        "setbit" => number(&request[2]),
+        "bitfield" => {
+            // Each offset follows its type, such as `u8`. `#N` counts fields of that width.
+            let offset = |at: usize| match (&request[at - 1], &request[at]) {
+                ([b'i' | b'u' | b'I' | b'U', width @ ..], [b'#', count @ ..]) => {
+                    number(width).saturating_mul(number(count))
+                }
+                ([b'i' | b'u' | b'I' | b'U', ..], bits) => number(bits),
+                _ => 0,
+            };
+            (4..request.len()).map(offset).max().unwrap_or(0)
+        }
+        _ => 0,
+    };
+    usize::try_from(bits / 8).map_or(VALUE_BYTES_MAX, |it| it.min(VALUE_BYTES_MAX))
 }
 
 /// A bound on the reply of a collection command; `None` if the head of its key does not give one.

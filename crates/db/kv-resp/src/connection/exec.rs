@@ -112,7 +112,8 @@ impl Plan {
             Handler::Local => {
                 self.database =
                     selected_by(frontend.handle.database(), request).unwrap_or(self.database);
-                self.excludes_view |= !matches!(command.spec.name, "ping" | "echo" | "select");
+                self.excludes_view |=
+                    !matches!(command.spec.name, "ping" | "echo" | "select" | "time");
                 Part::Local(command)
             }
             Handler::Control(Control::Unwatch) => Part::Unwatch,
