@@ -221,7 +221,7 @@ impl Database {
         let mut tick = Batch::new();
         tick.push(&Command::Tick);
         // A sharded backup begins with a log entry. A cluster that cannot write can be backed up.
-        if self.is_sharded() || !self.logs_reads() || self.execute(tick).await.is_err() {
+        if self.is_sharded() || self.execute(tick).await.is_err() {
             return Ok(());
         }
         self.read_barrier().await
