@@ -14,7 +14,7 @@ mod batch;
 mod blocking;
 mod database;
 mod exec;
-pub(super) mod listing;
+mod listing;
 mod lock;
 mod notices;
 mod observe;

@@ -20,6 +20,7 @@ mod limits;
 mod metrics;
 mod process;
 mod pushes;
+mod query;
 mod random;
 mod scans;
 mod serve;

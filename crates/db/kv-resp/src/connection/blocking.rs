@@ -19,12 +19,13 @@ use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::Connection;
 use super::auth::{allows, explain};
 use super::notices::revoke;
-use super::{Connection, listing};
 use crate::clients::Client;
 use crate::error::{CommandError, FromNode as _};
 use crate::pushes::Unblock;
+use crate::query;
 use crate::session::Frontend;
 use crate::{limits, random};
 
@@ -310,7 +311,7 @@ impl Wait {
                 then: reads,
                 ..Transaction::default()
             }));
-            match listing::read(database, &together, None).await? {
+            match query::read(database, &together, None).await? {
                 Reply::Transaction(done) => done.replies,
                 error => vec![error],
             }
@@ -351,7 +352,7 @@ impl Wait {
             let pop = self.session.wrap(take, || random::hex(32));
             return self.pop(pop, false).await;
         }
-        let mut reply = listing::read(database, &take, None).await?;
+        let mut reply = query::read(database, &take, None).await?;
         if reply == Reply::Error(ReplyError::AcrossGroups) {
             let mut plain = Batch::new();
             plain.push(&take);

@@ -22,10 +22,11 @@ use super::once::KeptTerms;
 use super::reads::Applied;
 use super::transaction::{NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
-use super::{Connection, check, listing};
+use super::{Connection, check};
 use crate::databases::{self, selected_by};
 use crate::error::{CommandError, FromNode as _};
 use crate::executor::needs_executor;
+use crate::query;
 use crate::random;
 use crate::session::{Frontend, Session};
 
@@ -182,7 +183,7 @@ impl Connection {
         } else {
             let first = transaction.each().next();
             let (command, _) = first.ok_or(CommandError::NO_REPLY)?;
-            Some(listing::read(database, &command, None).await?)
+            Some(query::read(database, &command, None).await?)
         };
         match reply {
             Some(Reply::Transaction(done)) if done.succeeded => {

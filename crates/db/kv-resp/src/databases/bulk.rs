@@ -8,9 +8,9 @@ use kv_core::database::{qualify_pattern, split};
 use kv_core::{Batch, Command, DatabaseCommand, ListPage, Reply};
 use kv_node::api::Database;
 
-use crate::connection::listing::read;
 use crate::error::{CommandError, FromNode as _};
 use crate::limits;
+use crate::query::read;
 
 /// The most keys, in all databases together, that one log entry may visit.
 const ATOMIC_KEYS_MAX: i64 = 50_000;

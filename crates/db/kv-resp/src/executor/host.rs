@@ -23,9 +23,9 @@ use tokio::runtime::Runtime;
 
 use super::Caller;
 use crate::commands::check_channel;
-use crate::connection::listing::read;
 use crate::connection::{allows, explain};
 use crate::error::CommandError;
+use crate::query::read;
 use crate::session::{Frontend, Session};
 use crate::{limits, random};
 

@@ -10,8 +10,8 @@ use kv_node::api::Database;
 use parking_lot::Mutex;
 use stdx::GroupId;
 
-use crate::connection::listing::read;
 use crate::error::CommandError;
+use crate::query::read;
 
 /// The groups whose last read has failed.
 #[derive(Default)]

@@ -24,9 +24,9 @@ use tokio::sync::mpsc;
 use super::host::{Host, Node, Stop};
 use super::scripts::Scripts;
 use super::{Caller, JOBS_MAX, Job, Outcome, Work};
-use crate::connection::listing::read;
 use crate::databases::selected_by;
 use crate::error::{CommandError, FromNode as _};
+use crate::query::read;
 use crate::session::Frontend;
 use crate::{limits, random};
 
