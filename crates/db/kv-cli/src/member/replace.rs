@@ -97,13 +97,17 @@ async fn check_majority_without(client: &Client, status: &StatusResponse, id: u6
     let live: Vec<u64> = answers
         .filter_map(|(_, it)| Some(it.ok()?.node_id))
         .collect();
-    // The leader knows the clock of a node that it hears, also if this host cannot reach that node.
-    let is_down = |it: &&Member| !live.contains(&it.node_id) && it.clock_ahead_ms.is_none();
     let others = status
         .members
         .iter()
         .filter(|it| it.voter && it.node_id != id);
     let count = others.clone().count();
+    // This host may be unable to reach a node that the leader hears, so the leader's count decides.
+    let home = status.degraded_groups.iter().find(|it| it.group == 1);
+    let is_voting = |it: &Member| it.node_id == id && it.voter && !it.lost_data;
+    let own = u64::from(live.contains(&id) && status.members.iter().any(is_voting));
+    let is_short = home.is_some_and(|it| 2 * it.replicas_live.saturating_sub(own) <= count as u64);
+    let is_down = |it: &&Member| is_short && !live.contains(&it.node_id);
     let absent: Vec<_> = others.filter(|it| it.lost_data || is_down(it)).collect();
     if let Some(member) = absent.first().filter(|_| 2 * absent.len() >= count) {
         let other = member.node_id;
