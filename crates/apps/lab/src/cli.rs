@@ -181,7 +181,7 @@ pub fn run(args: SimArgs, out: &mut dyn Write) -> Result<Answer, Error> {
     }
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
-        // The exit code is the verdict, also if nobody reads the text.
+        // The exit code is the verdict, also if standard output is closed.
         _ => Ok(report.answer),
     }
 }

@@ -5,6 +5,7 @@
 //! membership changes have none, and are retried only if they were certainly not executed. An
 //! unknown outcome is reported as such: see [`Outcome`].
 
+mod attempt;
 mod backup;
 mod channels;
 mod credentials;
@@ -29,16 +30,15 @@ use kv_proto::kv::v1::kv_client::KvClient;
 use prost::Message;
 use stdx::Backoff;
 use stdx::error::chain;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, TimeoutExpired};
 
 pub use backup::{Backup, RestoreAbandon, RestoreOutcome, RestoreResponse, RestoreStep};
 pub use channels::AddressError;
-use channels::{Channels, Target};
+use channels::Channels;
 pub use credentials::{Credentials, CredentialsError, Signature, Signed};
-use diagnosis::Search;
 pub use kv_proto::admin::v1::{LeaseClock, LeaseMode, LeasePolicy, StatusResponse};
 pub use kv_proto::kv::v1::{
     Change, Compare, Consistency, Operation, OperationResult, TxnRequest, TxnResponse, Value,
@@ -633,57 +633,6 @@ impl Client {
             }
             self.move_on(&target, &status, &mut backoff).await;
         }
-    }
-
-    /// The timeout of an attempt doubles whenever two nodes have timed out: the request or its
-    /// reply may need longer for the transfer.
-    fn attempt_timeout_after(&self, timeouts: usize) -> Duration {
-        let rounds = timeouts / self.channels.count().clamp(1, 2);
-        self.attempt_timeout.saturating_mul(1 << rounds.min(16))
-    }
-
-    /// A request with the credentials and a timeout.
-    fn request<Q: Clone>(&self, request: &Q, timeout: Duration) -> Request<Q> {
-        let mut request = self.sign(request.clone());
-        request.set_timeout(timeout);
-        request
-    }
-
-    /// A request with the credentials.
-    fn sign<Q>(&self, request: Q) -> Request<Q> {
-        let mut request = Request::new(request);
-        if let Some(authorization) = &self.authorization {
-            let metadata = request.metadata_mut();
-            metadata.insert("authorization", authorization.clone());
-        }
-        request
-    }
-
-    /// The final error after a failed attempt, or `None` to retry. A `hopeless` status ends the
-    /// call, unless it came from a server that is not a node.
-    async fn give_up(
-        &self,
-        search: &mut Search,
-        target: &Target,
-        status: &Status,
-        hopeless: bool,
-        is_late: bool,
-    ) -> Option<Failed> {
-        let diagnosis = search.explain(target, status).await;
-        let end = search.end(self.channels.count());
-        if end.is_some() || is_late || hopeless && diagnosis.is_none() {
-            let failed = diagnosis.or_else(|| end.cloned());
-            return Some(failed.unwrap_or_else(|| Failed::at(&target.address, status)));
-        }
-        None
-    }
-
-    /// After a failed attempt, chooses another node and backs off.
-    async fn move_on(&self, target: &Target, status: &Status, backoff: &mut Backoff) {
-        if !self.channels.learn(status.metadata()) {
-            self.channels.avoid(target);
-        }
-        sleep(backoff.advance()).await;
     }
 }
 

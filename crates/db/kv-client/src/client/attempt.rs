@@ -1,0 +1,64 @@
+//! One attempt of a call: its request, its timeout, and what follows its failure.
+
+use core::time::Duration;
+
+use stdx::Backoff;
+use tokio::time::sleep;
+use tonic::{Request, Status};
+
+use super::channels::Target;
+use super::diagnosis::Search;
+use super::{Client, Failed};
+
+impl Client {
+    /// The timeout of an attempt doubles whenever two nodes have timed out: the request or its
+    /// reply may need longer for the transfer.
+    pub(super) fn attempt_timeout_after(&self, timeouts: usize) -> Duration {
+        let rounds = timeouts / self.channels.count().clamp(1, 2);
+        self.attempt_timeout.saturating_mul(1 << rounds.min(16))
+    }
+
+    /// A request with the credentials and a timeout.
+    pub(super) fn request<Q: Clone>(&self, request: &Q, timeout: Duration) -> Request<Q> {
+        let mut request = self.sign(request.clone());
+        request.set_timeout(timeout);
+        request
+    }
+
+    /// A request with the credentials.
+    pub(super) fn sign<Q>(&self, request: Q) -> Request<Q> {
+        let mut request = Request::new(request);
+        if let Some(authorization) = &self.authorization {
+            let metadata = request.metadata_mut();
+            metadata.insert("authorization", authorization.clone());
+        }
+        request
+    }
+
+    /// The final error after a failed attempt, or `None` to retry. A `hopeless` status ends the
+    /// call, unless it came from a server that is not a node.
+    pub(super) async fn give_up(
+        &self,
+        search: &mut Search,
+        target: &Target,
+        status: &Status,
+        hopeless: bool,
+        is_late: bool,
+    ) -> Option<Failed> {
+        let diagnosis = search.explain(target, status).await;
+        let end = search.end(self.channels.count());
+        if end.is_some() || is_late || hopeless && diagnosis.is_none() {
+            let failed = diagnosis.or_else(|| end.cloned());
+            return Some(failed.unwrap_or_else(|| Failed::at(&target.address, status)));
+        }
+        None
+    }
+
+    /// After a failed attempt, chooses another node and backs off.
+    pub(super) async fn move_on(&self, target: &Target, status: &Status, backoff: &mut Backoff) {
+        if !self.channels.learn(status.metadata()) {
+            self.channels.avoid(target);
+        }
+        sleep(backoff.advance()).await;
+    }
+}
