@@ -34,8 +34,9 @@ pub(super) const BATCH_COMMANDS_MAX: usize = 4_096;
 /// Encoded bytes of commands that are proposed together; a single command may have more.
 pub(super) const BATCH_BYTES_AIM: usize = 512 << 10;
 
-/// The most bytes of strings that one batch creates by writing at an offset.
-pub(super) const CREATED_BYTES_MAX: usize = 256 << 20;
+/// The most bytes of strings that one batch creates by writing at an offset. No heartbeat is sent
+/// while an entry is applied, and 256 MiB can outlast the election timeout.
+pub(super) const CREATED_BYTES_MAX: usize = 24 << 20;
 
 /// The largest request whose command enters the log. Its encoded form is never larger.
 pub(super) const WRITE_REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX;

@@ -71,7 +71,7 @@ impl Budget {
     /// Counts the string that a write at an offset creates, and returns false if the batch is full.
     /// All records that one log entry writes are in memory together.
     fn add_long_string(&mut self, spec: &Spec, request: &Request<'_>) -> bool {
-        let length = length_written(spec, request);
+        let length = length_written(spec.name, request);
         let (lengths, bytes) = &mut self.long_strings;
         if length > limits::CREATED_BYTES_MAX / limits::BATCH_COMMANDS_MAX {
             let counted = lengths.entry(request[1].to_vec()).or_default();
@@ -113,9 +113,9 @@ impl Budget {
 }
 
 /// The largest offset in bytes at which a command may write into a string; 0 if it has none.
-fn length_written(spec: &Spec, request: &Request<'_>) -> usize {
+fn length_written(name: &str, request: &Request<'_>) -> usize {
     let number = |digits: &[u8]| unsigned(digits).unwrap_or(0);
-    let bits = match spec.name {
+    let bits = match name {
         "setrange" => number(&request[2]).saturating_mul(8),
         "setbit" => number(&request[2]),
         "bitfield" => {
@@ -343,5 +343,32 @@ fn parts_of(reply: &Reply) -> &[Reply] {
     match reply {
         Reply::Transaction(done) => &done.replies,
         reply => core::slice::from_ref(reply),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_length_of_a_write_at_an_offset_is_known_before_it_runs() {
+        for (line, length) in [
+            ("setrange k 70000 x", 70_000),
+            ("setbit k 100000000 1", 12_500_000),
+            ("setbit k 99999999999 1", VALUE_BYTES_MAX),
+            ("setbit k x 1", 0),
+            ("bitfield k", 0),
+            ("bitfield k SET i64 80 99999999", 10),
+            (
+                "bitfield k OVERFLOW SAT SET u8 0 1 INCRBY U16 #500 1",
+                1_000,
+            ),
+            ("pfadd k 100000000", 0),
+        ] {
+            let (input, mut decoder) = (format!("{line}\r\n"), Decoder::new(limits::REQUEST));
+            let request = decoder.decode(input.as_bytes()).unwrap().unwrap();
+            let name = line.split(' ').next().unwrap();
+            assert_eq!(length_written(name, &request), length, "{line}");
+        }
     }
 }
