@@ -8,7 +8,7 @@ use std::{io, panic, thread};
 use engine::{Engine, EngineError, FjallEngine};
 use raft::{HardState, LogBase, Membership, Payload, Restored};
 use stdx::{ByteSize, GroupId, LogIndex, NodeId};
-use wal::{Append, Log, Opened};
+use wal::{Append, CorruptError, Log, OpenError, Opened};
 
 use crate::config::{Config, LogFormat};
 use crate::disk::{DataDir, group_dir};
@@ -63,6 +63,7 @@ pub(crate) fn recover(
     identity: Identity,
     voters: &[NodeId],
 ) -> Result<Recovery, StartError> {
+    check_log_exists(config, data)?;
     let Opened {
         mut log,
         mut groups,
@@ -120,6 +121,22 @@ pub(crate) fn recover(
         home,
         others: recovered,
     })
+}
+
+/// Refuses to create a new log for a node that has run before, which would forget its votes and
+/// the entries since its last checkpoint. A first start creates the log before these files.
+fn check_log_exists(config: &Config, data: &DataDir) -> Result<(), OpenError> {
+    let has_run = ["engine/CURRENT", "STORES"].map(|it| data.join(it).exists());
+    let file = data.join("wal");
+    if config.log_disk.is_some() || !has_run.contains(&true) || wal::identity(&file)?.is_some() {
+        return Ok(());
+    }
+    Err(OpenError::Corrupt(CorruptError {
+        file,
+        offset: 0,
+        expected: "the log of a node that has run before".into(),
+        found: "no log".into(),
+    }))
 }
 
 /// Refuses to start if a group that has records in the log has no directory. The node would create
@@ -323,16 +340,16 @@ fn open_engine_lazily(
     Ok(Arc::new(opened.map_err(failed)?))
 }
 
-/// Creates a new log that starts after the engine's applied index.
+/// Creates a new log, which is empty or starts after the engine's applied index.
 pub(crate) fn begin_log(
     config: &Config,
     data: &DataDir,
     identity: Identity,
     group: GroupId,
-    base: &LogBase,
+    base: Option<&LogBase>,
 ) -> Result<(), StartError> {
     let Opened { mut log, .. } = open_log(config, data, identity)?;
-    write_base(&mut *log, group, base)
+    base.map_or(Ok(()), |base| write_base(&mut *log, group, base))
 }
 
 /// Durably sets a log's base.

@@ -155,13 +155,11 @@ pub(crate) fn put_aside(
         move_to(&data.join("engine"), &aside.join("engine")).map_err(failed)?;
     }
     move_to(&data.join("wal"), &aside.join("wal")).map_err(failed)?;
-    match base {
-        Ok(base) if base.index > LogIndex::ZERO => {
-            tracing::info!("resyncing the entries after {} from peers", base.index);
-            begin_log(config, data, identity, group, &base)
-        }
-        _ => Ok(()),
+    let base = base.ok().filter(|base| base.index > LogIndex::ZERO);
+    if let Some(base) = &base {
+        tracing::info!("resyncing the entries after {} from peers", base.index);
     }
+    begin_log(config, data, identity, group, base.as_ref())
 }
 
 /// The base of a log that continues from the engine. The membership arrives with later entries, the

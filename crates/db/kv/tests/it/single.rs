@@ -261,10 +261,40 @@ async fn a_corrupt_log_is_refused_with_file_and_offset() {
 
 #[tokio::test]
 async fn a_missing_part_of_the_directory_is_noticed() {
+    // Only a shutdown writes a checkpoint, which shows that entries are missing.
+    for has_checkpoint in [true, false] {
+        let mut cluster = TestCluster::started(1).await;
+        write(&cluster.handle(n(1)), "key", "value").await;
+        match has_checkpoint {
+            true => cluster.shut_down(n(1)).await,
+            false => cluster.kill(n(1)),
+        }
+        let [log, aside] = ["wal", "aside"].map(|it| cluster.data_dir(n(1)).join(it));
+        fs::rename(&log, &aside).unwrap();
+        let error = cluster.try_start(n(1)).await.unwrap_err();
+        assert!(error.to_string().contains("found no log"), "{error}");
+        assert!(!log.exists());
+        fs::rename(&aside, &log).unwrap();
+        cluster.start(n(1)).await;
+        let found = read(&cluster.handle(n(1)), "key").await;
+        assert_eq!(found.as_deref(), Some("value"));
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_is_older_than_the_checkpoint_is_noticed() {
     let mut cluster = TestCluster::started(1).await;
+    let [log, old] = ["wal", "old"].map(|it| cluster.data_dir(n(1)).join(it));
+    cluster.shut_down(n(1)).await;
+    fs::create_dir(&old).unwrap();
+    for file in fs::read_dir(&log).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), old.join(file.file_name())).unwrap();
+    }
+    cluster.start(n(1)).await;
     write(&cluster.handle(n(1)), "key", "value").await;
     cluster.shut_down(n(1)).await;
-    fs::remove_dir_all(cluster.data_dir(n(1)).join("wal")).unwrap();
+    fs::remove_dir_all(&log).unwrap();
+    fs::rename(&old, &log).unwrap();
     let error = cluster.try_start(n(1)).await.unwrap_err();
     assert!(matches!(error, StartError::Mismatch { .. }), "{error}");
 }
