@@ -388,13 +388,47 @@ async fn a_node_repairs_its_log_and_its_engine_from_the_others() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_repairs_what_it_finds_damaged() {
     let directory = tempfile::tempdir().unwrap();
-    // Most of the data is on disk only.
+    let (mut cluster, client, leader) = mostly_on_disk(directory.path()).await;
+    damage_and_read(&cluster, leader).await;
+    is_repaired(&cluster, leader, "restarts to resync").await;
+    assert!(!cluster.has_ended(leader), "it is the same process");
+    assert_eq!(all(&client).await.len(), 300);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_node_keeps_serving_while_its_vote_is_needed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut cluster, client, leader) = mostly_on_disk(directory.path()).await;
+    let down = (leader + 1) % 3;
+    cluster.kill_node(down);
+    let under_replicated = || {
+        let status = run(&["status", "--endpoint", &cluster.grpc(leader)]);
+        String::from_utf8_lossy(&status.stdout).contains("under-replicated")
+    };
+    wait_until("the leader misses its peer", under_replicated);
+    damage_and_read(&cluster, leader).await;
+    wait_until("the damage is found", || {
+        log_of(directory.path(), leader).contains("the rest is still served")
+    });
+    assert!(!log_of(directory.path(), leader).contains("restarts to resync"));
+    cluster.start_node(down);
+    is_repaired(&cluster, leader, "restarts to resync").await;
+    assert_eq!(all(&client).await.len(), 300);
+}
+
+/// Three nodes with 300 keys, most of which are not in memory, a client, and the leader.
+async fn mostly_on_disk(directory: &Path) -> (Cluster, Client, usize) {
     let args = ["--engine-memory", "1MiB", "--checkpoint-dirty", "1MiB"];
-    let mut cluster = Cluster::start_with(directory.path(), 3, &args);
+    let cluster = Cluster::start_with(directory, 3, &args);
     let client = client_of((0..3).map(|at| cluster.grpc(at)));
     fill(&client, 0..300).await;
     cluster.settle().await;
     let leader = cluster.leader().await.unwrap();
+    (cluster, client, leader)
+}
+
+/// Damages the leader's largest table, and reads until that is found.
+async fn damage_and_read(cluster: &Cluster, leader: usize) {
     let engine = cluster.data_dir(leader).join("engine");
     let table = largest(&engine, &|name| name.contains("/tables/"));
     // A record that is still in memory is not read, so many are damaged.
@@ -415,9 +449,6 @@ async fn a_running_node_repairs_what_it_finds_damaged() {
             break;
         }
     }
-    is_repaired(&cluster, leader, "restarts to resync").await;
-    assert!(!cluster.has_ended(leader), "it is the same process");
-    assert_eq!(all(&client).await.len(), 300);
 }
 
 #[test]

@@ -209,8 +209,8 @@ impl CheckpointThread {
         past: &mut Past,
     ) -> Result<(), String> {
         let applied_bytes = shared.applied_bytes.load(Ordering::Relaxed);
-        if stats.damaged && !core::mem::replace(&mut past.is_damaged, true) {
-            self.deal_with_damage()?;
+        if stats.damaged {
+            self.deal_with_damage(past)?;
         }
         let is_full = shared.node.full_disk.is_full();
         // After a checkpoint the log frees the entries that it retains for followers, and its
@@ -268,18 +268,21 @@ impl CheckpointThread {
         if is_first { most / TURNS * turn } else { most }
     }
 
-    /// Handles corruption that a read has found: stops the node if a restart can resync it from its
-    /// peers.
-    fn deal_with_damage(&self) -> Result<(), String> {
-        if repair::is_possible(&self.shared) {
+    /// Handles corruption that a read has found: stops the node as soon as a restart can resync it
+    /// from its peers. Until then they may need it for their majority.
+    fn deal_with_damage(&self, past: &mut Past) -> Result<(), String> {
+        let live = self.transport.live_nodes();
+        if repair::is_possible(&self.shared, |node| live.contains(&node)) {
             self.shared.damaged.store(true, Ordering::Release);
             return Err("some of its data is corrupt".to_owned());
         }
-        tracing::error!(
-            "some of the data in {} is unreadable, and this node can't resync it from its peers \
-             automatically; the rest is still served",
-            self.shared.config.data_dir.display()
-        );
+        if !core::mem::replace(&mut past.is_damaged, true) {
+            tracing::error!(
+                "some of the data in {} is unreadable, and this node can't resync it until the \
+                 other nodes have a live majority; the rest is still served",
+                self.shared.config.data_dir.display()
+            );
+        }
         Ok(())
     }
 

@@ -21,13 +21,13 @@ use std::{env, fs};
 use engine::Engine;
 use raft::{LogBase, Membership};
 use shard_core::CONTROLLER;
-use stdx::{GroupId, LogIndex};
+use stdx::{GroupId, LogIndex, NodeId};
 use wal::OpenError;
 
 use crate::config::{Cluster, Config};
 use crate::disk::{self, DataDir, group_dir};
 use crate::error::{StartError, describe};
-use crate::ids::{HOME_GROUP, random};
+use crate::ids::random;
 use crate::node::join::ask_in_turn;
 use crate::node::left::{self, Memory};
 use crate::node::recovery::{begin_log, open_engine};
@@ -52,16 +52,14 @@ pub(crate) fn is_damage(error: &StartError) -> bool {
     }
 }
 
-/// Whether a restart could repair this node's unreadable data.
-pub(crate) fn is_possible(shared: &Shared) -> bool {
+/// Whether a restart could repair this node's unreadable data, with the help of the live nodes.
+pub(crate) fn is_possible(shared: &Shared, is_live: impl Fn(NodeId) -> bool) -> bool {
     let own = shared.identity.node;
     shared.replicas.all().iter().all(|replica| {
         let voters = &replica.published.snapshot().membership.voters;
-        let others = voters.iter().filter(|voter| **voter != own).count();
-        // A group that spans all nodes needs only one other voter to ask. Any other group needs a
-        // majority without this node.
-        let is_everywhere = matches!(replica.group, HOME_GROUP | CONTROLLER);
-        others > 0 && (is_everywhere || others > voters.len() / 2)
+        // Its removal is a joint consensus, in which it still counts.
+        let others = voters.iter().filter(|it| **it != own && is_live(**it));
+        others.count() > voters.len() / 2
     })
 }
 

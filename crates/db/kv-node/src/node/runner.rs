@@ -53,7 +53,7 @@ fn fail(shared: &Shared, reason: &str) {
         // The log collector may buffer the line above, so it is also written directly.
         let line = format!("fatal: {node} cannot continue: {reason}\n");
         write_last_line(line);
-        if shared.damaged.load(Ordering::Acquire) && repair::is_possible(shared) {
+        if shared.damaged.load(Ordering::Acquire) && repair::is_possible(shared, |_| true) {
             tracing::warn!("{node} restarts to resync its unreadable data from its peers");
             let error = repair::restart();
             tracing::error!("the restart failed: {error}");
