@@ -43,6 +43,14 @@ const ASIDE: &str = "damaged";
 /// Rounds over all peers before giving up. They may be starting at the same time as this node.
 const ROUNDS: usize = 240;
 
+pub(crate) const fn identity_of(found: &disk::Identity) -> Identity {
+    Identity {
+        cluster: found.cluster,
+        node: found.node,
+        store: found.store,
+    }
+}
+
 /// Whether a start failed because of corruption.
 pub(crate) fn is_damage(error: &StartError) -> bool {
     match error {
@@ -95,10 +103,8 @@ pub(crate) async fn ask_others(
          has caught up",
         describe(&damage)
     );
-    let (tls, node) = (config.tls.as_ref(), config.node_id);
-    let ask = |member: String| async move {
-        transport::replace(tls, &member, found.cluster, node, own).await
-    };
+    let (tls, asker) = (config.tls.as_ref(), identity_of(found));
+    let ask = |member: String| async move { transport::replace(tls, &member, asker, own).await };
     ask_in_turn(&others, ROUNDS, ask)
         .await
         .map_err(|reason| StartError::Unrepaired {

@@ -36,6 +36,7 @@ use crate::node::log_writer::{LogQueue, LogWriter, Room};
 use crate::node::peer_endpoint::PeerEndpoint;
 use crate::node::recovery::{Recovery, recover};
 use crate::node::renewing;
+use crate::node::repair::identity_of;
 use crate::node::replica::Replicas;
 use crate::node::reports::Reports;
 use crate::node::runner::{Queues, Runner, Running, spawn};
@@ -128,14 +129,6 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
             runner,
         })
     })
-}
-
-const fn identity_of(found: &disk::Identity) -> Identity {
-    Identity {
-        cluster: found.cluster,
-        node: found.node,
-        store: found.store,
-    }
 }
 
 /// Opens the log and the engine on a blocking thread.

@@ -15,13 +15,13 @@ use tokio::time::timeout;
 
 use crate::error::AdminError;
 use crate::features::{Advertisement, Levels};
-use crate::transport::Book;
 use crate::transport::dial::dial_either;
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_levels, put_text, take_levels,
     take_text, take_u8, take_u64,
 };
 use crate::transport::peers::{Asked, Transport};
+use crate::transport::{Book, Identity};
 
 /// The timeout for one member's response. A membership change needs a round of replication.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,6 +30,12 @@ const JOIN: u8 = 1;
 const PROMOTE: u8 = 2;
 const HOME: u8 = 3;
 const REPLACE: u8 = 4;
+
+/// Precedes the asker's data directory id. It differs from the tag of the optional levels before it.
+const STORE: u8 = 0x80;
+
+/// The feature levels and the data directory id of a request that needs neither.
+const NO_DETAILS: (Advertisement, u64) = (Advertisement::OLDEST, 0);
 
 const DONE: u8 = 0;
 const NOT_LEADER: u8 = 1;
@@ -59,8 +65,8 @@ pub(crate) async fn join(
     supported: u32,
 ) -> Result<Joined, FrameError> {
     let levels = Levels::OLDEST;
-    let advertised = Some(Advertisement { supported, levels });
-    ask(tls, member, 0, JOIN, node, own, advertised).await
+    let advertised = Advertisement { supported, levels };
+    ask(tls, member, 0, JOIN, node, own, (advertised, 0)).await
 }
 
 /// Asks one member to promote this node to voter.
@@ -70,7 +76,7 @@ pub(crate) async fn promote(
     cluster: u64,
     node: NodeId,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, cluster, PROMOTE, node, "", None).await
+    ask(tls, member, cluster, PROMOTE, node, "", NO_DETAILS).await
 }
 
 /// Asks one member to remove this node and add it again as a learner, which voids its earlier votes
@@ -78,11 +84,20 @@ pub(crate) async fn promote(
 pub(crate) async fn replace(
     tls: Option<&Tls>,
     member: &str,
-    cluster: u64,
-    node: NodeId,
+    asker: Identity,
     own: &str,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, cluster, REPLACE, node, own, None).await
+    let details = (Advertisement::OLDEST, asker.store);
+    ask(
+        tls,
+        member,
+        asker.cluster,
+        REPLACE,
+        asker.node,
+        own,
+        details,
+    )
+    .await
 }
 
 /// Reports this node's zone to one member.
@@ -93,7 +108,7 @@ pub(crate) async fn declare_home(
     node: NodeId,
     zone: &Zone,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, cluster, HOME, node, zone.name(), None).await
+    ask(tls, member, cluster, HOME, node, zone.name(), NO_DETAILS).await
 }
 
 async fn ask(
@@ -103,7 +118,7 @@ async fn ask(
     what: u8,
     node: NodeId,
     text: &str,
-    advertised: Option<Advertisement>,
+    (advertised, store): (Advertisement, u64),
 ) -> Result<Joined, FrameError> {
     let mut item = ItemBuilder::new(Kind::Ask);
     let body = item.body();
@@ -111,7 +126,11 @@ async fn ask(
     body.put_u8(what);
     body.put_u64_le(node.get());
     put_text(body, text);
-    put_levels(body, advertised.unwrap_or(Advertisement::OLDEST));
+    put_levels(body, advertised);
+    if store != 0 {
+        body.put_u8(STORE);
+        body.put_u64_le(store);
+    }
     let mut question = Vec::from(PREFACE);
     question.extend_from_slice(&item.finish());
     let exchange = async {
@@ -162,8 +181,13 @@ pub(crate) async fn answer_ask(
     let text = take_text(&mut body)?.into_boxed_str();
     let own_cluster = transport.identity().cluster;
     let features = transport.owner().features();
+    let advertised = take_levels(&mut body)?;
+    // Earlier releases send none.
+    let has_store = take_u8(&mut body).is_ok_and(|tag| tag == STORE);
+    let store = has_store.then(|| take_u64(&mut body)).transpose()?;
+    let is_replaced = matches!((store, transport.store_of(node)), (Some(a), Some(b)) if a != b);
     let outcome = match what {
-        JOIN => match features.admit(node, take_levels(&mut body)?.supported) {
+        JOIN => match features.admit(node, advertised.supported) {
             Ok(()) => {
                 let address = text;
                 transport.owner().asked(Asked::Join { node, address }).await
@@ -173,6 +197,9 @@ pub(crate) async fn answer_ask(
             }),
         },
         PROMOTE if cluster == own_cluster => transport.owner().asked(Asked::Promote { node }).await,
+        REPLACE if cluster == own_cluster && is_replaced => Err(AdminError::Refused {
+            reason: format!("{node} has another data directory by now").into(),
+        }),
         REPLACE if cluster == own_cluster => {
             let address = text;
             let asked = Asked::Replace { node, address };

@@ -5,6 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kv::node::NodeStatus;
+
 use crate::cluster::{TestCluster, n, within};
 use crate::shard_controller::controlled_by;
 use crate::shards::{change, get, group, set};
@@ -100,4 +102,29 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
     }
     set(&handle, "key-0", "third").await;
     assert_eq!(handle.admin().shards(None).await.unwrap().groups.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_present_directory_of_a_node_may_ask_for_a_resync() {
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let node = n(leader.get() % 3 + 1);
+    let dir = cluster.data_dir(node);
+    cluster.assert_agreement().await;
+    cluster.shut_down(node).await;
+    fs::remove_dir_all(dir.join("wal")).unwrap();
+    let votes = |it: &NodeStatus| it.members.iter().filter(|it| it.voter).count() == 3;
+
+    // As if the node had been replaced, and its earlier directory came back.
+    let identity = fs::read_to_string(dir.join("IDENTITY")).unwrap();
+    let store = identity.lines().find(|it| it.starts_with("store")).unwrap();
+    fs::write(dir.join("IDENTITY"), identity.replace(store, "store 1")).unwrap();
+    // A resync begins with the first request, which this outlasts by many rounds.
+    let early = tokio::time::timeout(Duration::from_secs(2), cluster.try_start(node)).await;
+    assert!(early.is_err() && !dir.join("damaged").exists());
+    assert!(votes(&cluster.handle(leader).monitor().status()));
+
+    fs::write(dir.join("IDENTITY"), identity).unwrap();
+    cluster.start(node).await;
+    cluster.until("its vote", |all| all.iter().all(votes)).await;
 }
