@@ -193,7 +193,18 @@ impl Owner for PeerEndpoint {
                 replica: Arc::clone(&self.replica),
                 transport,
             };
-            let members = self.replica.published.snapshot().membership;
+            let members = || self.replica.published.snapshot().membership;
+            // The entry that added a learner may be left from a deposed leader. A node that relied
+            // on it would wait forever.
+            if let Asked::Join { node, .. } = asked
+                && members().contains(node)
+                && !members().is_voter(node)
+                && handle.read_barrier().await.is_err()
+            {
+                let (leader, address) = (None, None);
+                return Err(AdminError::NotLeader { leader, address });
+            }
+            let members = members();
             match asked {
                 Asked::Join { node, .. } if node == handle.node().identity.node => {
                     let reason =
