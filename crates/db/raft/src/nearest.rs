@@ -36,8 +36,8 @@ pub(crate) struct Pulling {
 /// The source's state of a delegated snapshot transfer.
 #[derive(Clone, Debug)]
 pub(crate) struct Pulled {
-    by: NodeId,
-    snapshot: Option<SnapshotId>,
+    pub(crate) by: NodeId,
+    pub(crate) snapshot: Option<SnapshotId>,
     /// The base of the last chunk sent. The log may be compacted past it during the transfer.
     base: Option<LogBase>,
     offset: u64,

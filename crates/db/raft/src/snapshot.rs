@@ -167,10 +167,31 @@ impl Raft {
     /// The answer to [`SnapshotAction::ReadChunk`].
     pub fn on_snapshot_chunk_read(&mut self, now: Instant, chunk: ChunkRead) {
         self.now = self.now.max(now);
-        if !self.is_leader() {
+        let (to, snapshot) = (chunk.to, chunk.snapshot);
+        if self.is_leader() {
+            self.send_chunk(chunk);
+        } else {
             self.answer_pull(chunk);
-            return;
         }
+        // The transfer may have ended before the driver chose a snapshot for it.
+        if self.snapshot_for(to) != Some(snapshot) {
+            let release = SnapshotAction::Release { to, snapshot };
+            self.snapshot_actions.push_back(release);
+        }
+    }
+
+    /// The snapshot that is being sent to a node.
+    fn snapshot_for(&self, to: NodeId) -> Option<SnapshotId> {
+        let Role::Leader(leader) = &self.role else {
+            return self.pulled.iter().find(|it| it.by == to)?.snapshot;
+        };
+        match &leader.peer(to)?.flow {
+            Flow::Snapshot(sending) => sending.snapshot.as_ref().map(|(id, _)| *id),
+            _ => None,
+        }
+    }
+
+    fn send_chunk(&mut self, chunk: ChunkRead) {
         let base = self.base_at(chunk.index);
         let term = self.hard_state.term;
         self.refresh_grants();

@@ -82,7 +82,11 @@ impl Spools {
         spool.users.insert(to);
         let wanted = spool.length.saturating_sub(offset).min(bytes_max as u64);
         let mut data = BytesMut::zeroed(usize::try_from(wanted).unwrap_or(bytes_max));
-        spool.file.read_exact_at(&mut data, offset)?;
+        if let Err(error) = spool.file.read_exact_at(&mut data, offset) {
+            // Otherwise the next attempt would choose the same file.
+            remove(&self.spools.remove(position));
+            return Err(error.into());
+        }
         Ok(ChunkRead {
             to,
             snapshot: spool.id,

@@ -183,6 +183,26 @@ fn a_leader_reads_a_piece_once_and_sends_no_other() {
 }
 
 #[test]
+fn a_snapshot_that_no_transfer_uses_is_released() {
+    let (mut leader, now, _, chunk) = sender();
+    leader.on_snapshot_chunk_read(now, chunk.clone());
+    assert_eq!(actions(&mut leader), []);
+    let (to, snapshot) = (chunk.to, SnapshotId(0));
+    // A leader that has chosen another snapshot, and a node that no longer leads.
+    for mut raft in [leader, node(&[1], HardState::default())] {
+        let late = ChunkRead {
+            snapshot,
+            ..chunk.clone()
+        };
+        raft.on_snapshot_chunk_read(now, late);
+        assert_eq!(
+            actions(&mut raft),
+            [SnapshotAction::Release { to, snapshot }]
+        );
+    }
+}
+
+#[test]
 fn an_acknowledgement_without_progress_leaves_retransmission_to_the_timer() {
     // A duplicate, and the reply of a follower that has restarted.
     for held in [1, 0] {
