@@ -10,7 +10,7 @@ use crate::listing::{ListPage, ListQuery};
 use crate::opcode::{Description, KeyAccess, Keys, Permission, Records, Shown, opcodes};
 use crate::options::{Condition, ConditionField, Deadline, DeadlineField, Expiry};
 use crate::reply::{Reply, ReplyError, Seen};
-use crate::table::Table;
+use crate::table::{Record, Table};
 use crate::value::{Kind, Meta};
 use crate::wire::{
     DecodeError, Field, Flag, KEY, List, Number, Tags, VALUE, put_bool, put_number, put_string,
@@ -173,6 +173,12 @@ impl<T: Table> Execution<'_, T> {
         Ok(Reply::Listing(Box::new(ListPage { time, ..page })))
     }
 
+    /// A record that a user may move or give another deadline, which a saved reply is not.
+    fn user_record(&mut self, key: T::Key<'_>) -> Result<Option<Record<'_>>, T::Error> {
+        let record = self.table.get(key)?;
+        Ok(record.filter(|record| !record.meta.kind.is_hidden()))
+    }
+
     fn count(&self) -> Reply {
         let count = i64::try_from(self.table.count());
         Reply::Integer(count.expect("the number of keys fits 63 bits"))
@@ -226,7 +232,7 @@ impl<T: Table> Execution<'_, T> {
             Err(error) => return Ok(Reply::Error(error)),
         };
         let key = self.table.key(key);
-        let Some(record) = self.table.get(key)? else {
+        let Some(record) = self.user_record(key)? else {
             return Ok(Reply::Integer(0));
         };
         let meta = record.meta;
@@ -250,7 +256,7 @@ impl<T: Table> Execution<'_, T> {
 
     fn persist(&mut self, key: &[u8]) -> Result<Reply, T::Error> {
         let key = self.table.key(key);
-        let (meta, value) = match self.table.get(key)? {
+        let (meta, value) = match self.user_record(key)? {
             Some(record) if record.meta.expires_ms != 0 => (record.meta, record.value.to_vec()),
             _ => return Ok(Reply::Integer(0)),
         };
@@ -267,7 +273,7 @@ impl<T: Table> Execution<'_, T> {
     ) -> Result<Reply, T::Error> {
         let is_same = source == target;
         let (source, target) = (self.table.key(source), self.table.key(target));
-        let (meta, value) = match self.table.get(source)? {
+        let (meta, value) = match self.user_record(source)? {
             Some(record) => (record.meta, record.value.to_vec()),
             None => return Ok(Reply::Error(ReplyError::NoSuchKey)),
         };

@@ -5,8 +5,8 @@ use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::limits::ANSWER_KEPT_BYTES_MAX;
 use kv_core::once::answer_key;
 use kv_core::{
-    Batch, Command, Condition, Once, Put, Reply, ReplyError, RequestName, Returning, Stamp,
-    StateMachine, Table as _, Transaction, hash_slot,
+    Batch, Command, Condition, Deadline, ExpireCondition, Once, Put, Reply, ReplyError,
+    RequestName, Returning, Stamp, StateMachine, Table as _, Transaction, hash_slot,
 };
 
 use crate::table::{MapTable, full_of_answers};
@@ -184,6 +184,28 @@ fn the_key_of_an_answer_holds_no_string() {
     }
 }
 
+/// A backup could not restore a saved reply with another key, a version or no deadline.
+#[test]
+fn a_saved_reply_cannot_be_moved_or_given_another_deadline() {
+    let mut world = World::default();
+    let first = world.once("token", 0, INCREMENT);
+    let key = &answer_key(hash_slot(b"n"), b"token");
+    let expire = Command::Expire {
+        key,
+        deadline: Deadline::After(5_000),
+        condition: ExpireCondition::Always,
+    };
+    assert_eq!(world.apply(&expire), Reply::Integer(0));
+    assert_eq!(world.apply(&Command::Persist { key }), Reply::Integer(0));
+    let rename = Command::Rename {
+        source: key,
+        target: b"other",
+        only_if_absent: false,
+    };
+    assert_eq!(world.apply(&rename), Reply::Error(ReplyError::NoSuchKey));
+    assert_eq!(world.once("token", 0, INCREMENT), first);
+}
+
 #[test]
 fn a_transaction_and_a_long_answer_are_remembered() {
     let mut world = World::default();
@@ -217,8 +239,8 @@ fn a_recreated_key_never_reuses_a_version() {
     // The same after an expiry and after a clear.
     let expire = Command::Expire {
         key: b"a",
-        deadline: kv_core::Deadline::After(10),
-        condition: kv_core::ExpireCondition::Always,
+        deadline: Deadline::After(10),
+        condition: ExpireCondition::Always,
     };
     assert_eq!(world.apply(&expire), Reply::Integer(1));
     world.now_ms = 10;
