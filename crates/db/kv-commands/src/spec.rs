@@ -351,10 +351,11 @@ impl Spec {
         } else {
             "slow"
         };
-        let group = if self.group == "generic" {
-            "keyspace"
-        } else {
-            self.group
+        let group = match self.group {
+            "generic" => "keyspace",
+            "sorted-set" => "sortedset",
+            "transactions" => "transaction",
+            same => same,
         };
         let flags = [
             (Flags::WRITE, "write"),
