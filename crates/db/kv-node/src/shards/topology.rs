@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use kv_core::{Batch, Command, SystemChange, SystemRecord};
+use kv_core::{Batch, Command, SlotSet, SystemChange, SystemRecord};
 use listen::host_of;
 use stdx::{GroupId, NodeId};
 
@@ -150,6 +150,19 @@ impl Monitor {
             groups,
             runs,
         })
+    }
+
+    /// The slots that `KEYS` and `DBSIZE` cover at this node when clients ask every primary: those
+    /// that it leads, and those of groups without a leader that it is shown as the primary of.
+    #[must_use]
+    pub fn listed_slots(&self) -> SlotSet {
+        let mut slots = self.led_slots();
+        if let Some(topology) = self.topology() {
+            let runs = topology.led_by(self.node_id());
+            let runs = runs.flat_map(|group| topology.runs_of(group));
+            slots.add(&runs.flat_map(|(first, last)| first..=last).collect());
+        }
+        slots
     }
 
     /// The leader of a slot's group, if it is another node with a known RESP address and the slot

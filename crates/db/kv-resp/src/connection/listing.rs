@@ -77,7 +77,7 @@ impl Job {
         let slots = match cursor {
             Some(0) => monitor.scanned_slots(),
             Some(cursor) => frontend.scans.resume(cursor),
-            None if is_partial => monitor.led_slots(),
+            None if is_partial => monitor.listed_slots(),
             None => SlotSet::all(),
         };
         let iteration = cursor.map(|cursor| (cursor, slots.clone()));

@@ -114,3 +114,41 @@ async fn a_node_sends_clients_where_their_keys_went() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_count_fails_instead_of_omitting_a_group_without_a_leader() {
+    let mut cluster = TestCluster::new(3);
+    cluster.tune = |config| config.leader_wait = Duration::from_secs(2);
+    for node in 1..=3 {
+        cluster.start(n(node)).await;
+    }
+    cluster.leader().await;
+    let options = Options {
+        listen: "127.0.0.1:0".to_owned(),
+        shows_leaders: true,
+        ..Options::default()
+    };
+    let handle = cluster.handle(n(1));
+    let frontend = RespServer::start(handle.clone(), &options).unwrap();
+    change(&handle, |it| it.join(group(2), vec![n(1), n(2), n(3)])).await;
+    let monitor = handle.monitor();
+    let is_shown = |_: &_| {
+        monitor
+            .topology()
+            .is_some_and(|it| it.place(n(1)).is_some())
+    };
+    cluster.until("the address of node 1", is_shown).await;
+    cluster.kill(n(2));
+    cluster.kill(n(3));
+    let is_leaderless = |_: &_| [1, 2].map(|it| monitor.leader_of(group(it))) == [None; 2];
+    cluster
+        .until("the loss of the leaders", is_leaderless)
+        .await;
+
+    let client = redis::Client::open(format!("redis://{}/", frontend.local_addr())).unwrap();
+    let count = tokio::task::spawn_blocking(move || {
+        redis::cmd("DBSIZE").query::<u64>(&mut client.get_connection().unwrap())
+    });
+    let error = within("an answer", count).await.unwrap().unwrap_err();
+    assert_eq!(error.code(), Some("CLUSTERDOWN"), "{error}");
+}
