@@ -105,7 +105,7 @@ impl Region {
             let ends = data.gives.is_some();
             let told = peer.coming.told.clone();
             let gone = self.deleted_at_sender(&from, &data.changes, ends, &told);
-            data.changes.extend(gone);
+            data.changes.extend(self.log_all_but_last_part(gone));
         }
         self.refuse_claims(&mut data.changes);
         self.refuse_claims(&mut data.repairs);
@@ -131,6 +131,22 @@ impl Region {
             self.known.join(&known);
         }
         self.log_record(data.changes, data.repairs, known, Some(arrival));
+    }
+
+    /// Logs tombstones in records of a packet's size, because a record's size is limited and their
+    /// number is not. Returns those that are left for the packet's own record.
+    fn log_all_but_last_part(&mut self, mut tombstones: Vec<Change>) -> Vec<Change> {
+        self.refuse_claims(&mut tombstones);
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        for tombstone in tombstones {
+            if bytes >= self.config.packet_bytes {
+                self.log_changes(core::mem::take(&mut part), Some(Vector::default()));
+                bytes = 0;
+            }
+            bytes += tombstone.bytes();
+            part.push(tombstone);
+        }
+        part
     }
 
     /// Logs the forwarded vector entries that no longer have to wait.

@@ -97,3 +97,22 @@ fn anti_entropy_during_a_long_resync_does_not_bring_deleted_keys_back() {
         assert_eq!(names(&world, region).len(), 999, "{region}");
     }
 }
+
+#[test]
+fn the_deletions_of_a_resync_are_logged_in_records_of_a_bounded_size() {
+    let mut world = World::with_packets_of(100, &["a", "b"]);
+    world.run(3 * SECOND);
+    let put_all = |world: &mut World, value| {
+        (0..200).for_each(|number| world.put("a", &format!("k{number}"), value));
+        world.run(30 * SECOND);
+    };
+    put_all(&mut world, Some("v"));
+    let copy = world.pairs["b"].log.clone();
+    put_all(&mut world, None);
+    world.restore("b", copy.clone());
+    world.run(30 * SECOND);
+    assert!(names(&world, "b").is_empty());
+    let records = &world.pairs["b"].log[copy.len()..];
+    let longest = records.iter().map(|record| record.changes.len()).max();
+    assert!(longest < Some(20), "{longest:?}");
+}
