@@ -46,8 +46,11 @@ pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, Shard
     } else if let Some(gone) = others.min_by_key(|it| (*it == own, live.contains(it), *it)) {
         if gone == own {
             // Transfer first: as a member this node learns the new leader, so its clients are not
-            // disrupted.
-            handle.transfer(wanted.nodes.first().copied()).await?;
+            // disrupted. Every attempt at a dead node would block writes until it times out.
+            let Some(next) = wanted.nodes.iter().find(|it| live.contains(it)) else {
+                return Ok(false);
+            };
+            handle.transfer(Some(*next)).await?;
             return Ok(true);
         }
         MembershipChange::Remove(gone)

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{TestCluster, n, within};
 use crate::members::joining;
-use crate::shards::{change, get, group, set};
+use crate::shards::{change, get, group, place, set};
 
 const KEYS: usize = 300;
 
@@ -138,4 +138,19 @@ async fn a_new_node_is_filled_by_itself_and_a_drained_one_is_not() {
         let found = get(&cluster.handle(n(2)), &format!("key-{number}")).await;
         assert_eq!(found.as_deref(), Some("1"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_leaves_its_group_while_another_replica_is_down() {
+    let mut cluster = TestCluster::started(4).await;
+    cluster.leader().await;
+    let handle = cluster.handle(n(3));
+    change(&handle, |it| it.join(group(2), vec![n(1), n(2), n(3)])).await;
+    cluster.kill(n(1));
+    let monitor = handle.monitor();
+    let leader = || monitor.leader_of(group(2)).filter(|it| *it != n(1));
+    cluster.until("a live leader", |_| leader().is_some()).await;
+    cluster.leader().await;
+    let other = if leader() == Some(n(2)) { n(3) } else { n(2) };
+    place(&handle, group(2), &[n(1), other, n(4)]).await;
 }
