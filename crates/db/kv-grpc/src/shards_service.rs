@@ -52,15 +52,7 @@ impl pb::shards_server::Shards for ShardsService {
             let homes = self.handle.monitor().homes();
             let unfit = self.unfit_nodes();
             let change = |present: &Configuration| {
-                let apply = |it: &Configuration| apply(it, &change, &moved, &homes);
-                match &change {
-                    Change::Join(pb::Join { replicas, .. })
-                    | Change::Drain(pb::Drain { replicas, .. }) => {
-                        present.avoiding(&unfit, *replicas as usize, apply)
-                    }
-                    Change::Evacuate(_) => present.avoiding(&unfit, 0, apply),
-                    _ => apply(present),
-                }
+                present.avoiding(&unfit, |it| apply(it, &change, &moved, &homes))
             };
             let changed = if body.dry_run {
                 let present = self.handle.admin().shards(None).await;

@@ -177,6 +177,7 @@ impl Configuration {
             newcomers: newcomers.into_iter().collect(),
             drained: drained.into_iter().collect(),
             replica_targets,
+            unfit: [].into(),
             wanted: all_of(wanted)?,
             held: all_of(held)?,
         })

@@ -110,6 +110,8 @@ pub struct Configuration {
     pub drained: BTreeSet<NodeId>,
     /// The replica counts of groups that have fewer for lack of nodes.
     pub(crate) replica_targets: BTreeMap<GroupId, usize>,
+    /// Empty, except during [`Self::avoiding`].
+    pub(crate) unfit: BTreeSet<NodeId>,
     // Invariant of both: all their groups are in `groups`.
     pub(crate) wanted: Owners,
     pub(crate) held: Owners,
@@ -131,6 +133,7 @@ impl Configuration {
             newcomers: BTreeSet::new(),
             drained: BTreeSet::new(),
             replica_targets: BTreeMap::new(),
+            unfit: BTreeSet::new(),
             wanted: owners.clone(),
             held: owners,
         }

@@ -45,7 +45,7 @@ struct Demand {
 /// Places all groups on `nodes`, which must be enough for the largest replica count.
 fn choose(
     demands: &BTreeMap<GroupId, Demand>,
-    nodes: &[NodeId],
+    (nodes, unfit): (&[NodeId], &BTreeSet<NodeId>),
     homes: &Homes,
     aim: Aim<'_>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
@@ -63,10 +63,16 @@ fn choose(
         let group = flow.vertex();
         let replicas = i64::try_from(demand.replicas).unwrap_or(i64::MAX);
         flow.edge([source, group], replicas, free, free);
+        // As many unfit nodes are left out as the group can do without.
+        let is_unfit = |node: &&NodeId| unfit.contains(node) && !demand.nodes.contains(node);
+        let spare = nodes.len().saturating_sub(demand.replicas);
+        let avoided: Vec<_> = nodes.iter().filter(is_unfit).take(spare).collect();
         let mut zones = BTreeMap::new();
         for (node, place) in nodes.iter().zip(&places) {
             let is_new = !demand.nodes.contains(node);
-            if is_new && matches!(aim, Aim::Fill(empty) if !empty.contains(node)) {
+            if is_new && matches!(aim, Aim::Fill(empty) if !empty.contains(node))
+                || avoided.contains(&node)
+            {
                 continue;
             }
             let home = homes.get(node);
@@ -134,7 +140,7 @@ impl Configuration {
             return Err(self.few_nodes(*group, demand.replicas, nodes.len()));
         }
         let mut next = self.clone();
-        for (group, nodes) in choose(demands, nodes, homes, aim) {
+        for (group, nodes) in choose(demands, (nodes, &self.unfit), homes, aim) {
             if next.groups[&group].nodes != nodes {
                 next = next.place(group, nodes)?;
                 // One change, however many groups move.
@@ -211,7 +217,8 @@ impl Configuration {
             demand.replicas = replicas.unwrap_or(demand.replicas);
         }
         let next = Self {
-            newcomers: BTreeSet::new(),
+            // These get their share once they are ready.
+            newcomers: &self.newcomers & &self.unfit,
             drained: BTreeSet::new(),
             ..self.place_all(&demands, self.members(), homes, Aim::Even)?
         };
@@ -249,8 +256,8 @@ impl Configuration {
         self.drain_with(node, homes, |present, nodes| present.min(nodes).max(1))
     }
 
-    /// Makes a change in which the `unfit` nodes that have no replica get none. They are candidates
-    /// after all if the others would be too few for a group, of `replicas` or the usual size.
+    /// Makes a change in which the `unfit` nodes get a new replica only if its group would have too
+    /// few otherwise.
     ///
     /// # Errors
     ///
@@ -258,22 +265,13 @@ impl Configuration {
     pub fn avoiding(
         &self,
         unfit: &BTreeSet<NodeId>,
-        replicas: usize,
         change: impl Fn(&Self) -> Result<Self, ChangeError>,
     ) -> Result<Self, ChangeError> {
-        let (demands, mut without) = (self.demands(), self.clone());
-        let is_host = |node: &NodeId| demands.values().any(|it| it.nodes.contains(node));
-        let mut avoided = unfit - &self.drained;
-        avoided.retain(|node| !is_host(node));
-        without.drained.extend(&avoided);
-        let sizes = demands.values().map(|it| it.replicas);
-        let needed = sizes.chain([replicas, REPLICAS]).max().unwrap_or(REPLICAS);
-        // A node that the change drains is no candidate either, so the count follows it.
-        let changed = change(&without).ok();
-        let Some(mut next) = changed.filter(|it| it.candidates().len() >= needed) else {
-            return change(self);
-        };
-        next.drained = change(self)?.drained;
+        let mut next = change(&Self {
+            unfit: unfit.clone(),
+            ..self.clone()
+        })?;
+        next.unfit.clear();
         Ok(next)
     }
 
@@ -424,7 +422,8 @@ impl Configuration {
                 let zones = chosen.iter().filter_map(|it| homes.get(it));
                 zones.filter(|zone| Some(*zone) == homes.get(node)).count()
             };
-            left.sort_by_key(|(load, node)| (neighbours(node), *load, *node));
+            let is_unfit = |node: &NodeId| self.unfit.contains(node);
+            left.sort_by_key(|&(load, node)| (is_unfit(&node), neighbours(&node), load, node));
             chosen.push(left.remove(0).1);
         }
         chosen.sort_unstable();

@@ -302,7 +302,7 @@ fn a_new_group_avoids_unfit_nodes_while_enough_others_are_left() {
     let join = |unfit: &[u64]| {
         let unfit = unfit.iter().copied().map(NodeId::new).collect();
         let join = |it: &Configuration| it.join_anywhere(group, &homes, None);
-        let next = first.avoiding(&unfit, 0, join).unwrap();
+        let next = first.avoiding(&unfit, join).unwrap();
         assert!(next.drained.is_empty());
         let mut nodes: Vec<_> = next.groups[&group]
             .nodes
@@ -315,4 +315,36 @@ fn a_new_group_avoids_unfit_nodes_while_enough_others_are_left() {
     assert_eq!(join(&[2]), [1, 3, 4]);
     assert_eq!(join(&[4]), [1, 2, 3]);
     assert_eq!(join(&[2, 3]).len(), 3);
+}
+
+#[test]
+fn no_change_moves_a_replica_to_an_unfit_node_unless_it_is_needed() {
+    // The unfit nodes have replicas, and the fewest.
+    let before = cluster(5, &[nodes([1, 2, 4]), nodes([1, 3, 5]), nodes(1..=3)]);
+    let (unfit, homes) = ([4, 5].map(NodeId::new).into(), Homes::new());
+    let after =
+        |change: &dyn Fn(&Configuration) -> _| placed(&before.avoiding(&unfit, change).unwrap());
+    assert_eq!(after(&|it| it.spread_nodes(&homes, None)), placed(&before));
+    assert_eq!(
+        after(&|it| it.evacuate(NodeId::new(4), &homes))[0],
+        nodes(1..=3)
+    );
+    assert_eq!(
+        after(&|it| it.join_anywhere(group(9), &homes, None))[3],
+        nodes(1..=3)
+    );
+    let drained = after(&|it| it.drain(NodeId::new(1), &homes, None));
+    assert_eq!(drained[..2], [nodes([2, 3, 4]), nodes([2, 3, 5])]);
+    assert_eq!(drained[2].len(), 3);
+}
+
+#[test]
+fn balancing_takes_no_more_unfit_nodes_than_it_needs_and_fills_the_others_later() {
+    let mut before = cluster(4, &[nodes([1]), nodes([2]), nodes([1])]);
+    let unfit: BTreeSet<_> = nodes([3, 4]).into_iter().collect();
+    before.newcomers.clone_from(&unfit);
+    let after = before.avoiding(&unfit, |it| it.spread_nodes(&Homes::new(), Some(3)));
+    let after = after.unwrap();
+    assert!(placed(&after).iter().all(|it| it[..2] == nodes([1, 2])));
+    assert_eq!(after.newcomers, unfit);
 }
