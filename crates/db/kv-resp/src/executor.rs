@@ -64,7 +64,7 @@ impl Frontend {
     ) -> Result<Outcome, CommandError> {
         let (database, mut outcome) = (self.handle.database(), self.submit(work).await?);
         while let Some((work, key)) = outcome.postponed.take() {
-            match self.executor.outages.wait(database, &key).await {
+            match self.executor.outages.wait(database, key.as_deref()).await {
                 Ok(()) => outcome = self.submit(work).await?,
                 // The other scripts may need other groups.
                 Err(error) if matches!(work, Work::Pipeline(..)) => outcome.push_error(&error),

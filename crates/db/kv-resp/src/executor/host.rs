@@ -45,8 +45,8 @@ const IN_A_ROUND: &str = "requests run only during a round";
 pub(super) enum Stop {
     /// It must run again.
     Conflict,
-    /// It must run again once the group of this key has a leader.
-    Postponed(Bytes),
+    /// It must run again once the group of this key has a leader, or else all groups.
+    Postponed(Option<Bytes>),
     /// It is answered with this error.
     Failed(CommandError),
 }
@@ -84,6 +84,23 @@ impl Node {
     fn read_anywhere(&self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
         let database = self.frontend.handle.database();
         self.runtime.block_on(read(database, command, None))
+    }
+
+    /// Reads all groups. Only a reply that is too large is an error of the listing itself.
+    fn read_all(&self, command: &kv_core::Command<'_>, name: &str) -> Result<Reply, Stop> {
+        let outages = &self.frontend.executor.outages;
+        if outages.covers_any() {
+            return Err(Stop::Postponed(None));
+        }
+        let error = match self.read_anywhere(command) {
+            Ok(Reply::Error(error)) if error != ReplyError::AnswerTooLarge => {
+                CommandError::of_reply(error, name)
+            }
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        outages.add(self.frontend.handle.database(), None, &error);
+        Err(error.into())
     }
 
     /// Reads from this node's replica if it has one. The view is not held between reads.
@@ -127,16 +144,14 @@ impl Source for Node {
     fn read(&mut self, command: &kv_core::Command<'_>) -> Option<Reply> {
         let (frontend, key) = (&self.frontend, command.first_key().unwrap_or_default());
         if (frontend.executor.outages).covers(frontend.handle.database(), key) {
-            self.failure = Some(Stop::Postponed(Bytes::copy_from_slice(key)));
+            self.failure = Some(Stop::Postponed(Some(Bytes::copy_from_slice(key))));
             return None;
         }
         let error = match self.read_nearby(command) {
             Ok(reply) => return Some(reply),
             Err(error) => error,
         };
-        if error.text() == CommandError::NO_LEADER.text() {
-            (self.frontend.executor.outages).add(self.frontend.handle.database(), key);
-        }
+        (self.frontend.executor.outages).add(self.frontend.handle.database(), Some(key), &error);
         self.failure = Some(error.into());
         None
     }
@@ -290,13 +305,10 @@ impl Host {
         let listing = listing.in_database(self.database);
         let mut walk = listing.walk(SlotSet::all(), Method::OneRead, random::number());
         let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
-        let mut reply = self.node().read_anywhere(&read)?;
+        let mut reply = self.node().read_all(&read, name)?;
         let written = self.overlay.written_keys();
         let written = written.filter(|it| split(it.0).0 == self.database);
         match &mut reply {
-            Reply::Error(error) if *error != ReplyError::AnswerTooLarge => {
-                return Err(CommandError::of_reply(*error, name).into());
-            }
             Reply::Listing(page) => {
                 let written = written.map(|(key, kind, _)| (key, kind));
                 let written: BTreeMap<_, _> = written.collect();

@@ -57,8 +57,8 @@ pub(crate) struct Outcome {
     pub(super) messages: Vec<Message>,
     /// Ready when those that were published in the order of the commit have been delivered.
     pub(super) publishing: Option<BoxFuture<'static, Vec<u64>>>,
-    /// The work has not run, because the group of this key has no leader.
-    pub(super) postponed: Option<(Work, Bytes)>,
+    /// The work has not run, because the group of this key, or else some group, has no leader.
+    pub(super) postponed: Option<(Work, Option<Bytes>)>,
 }
 
 impl Outcome {

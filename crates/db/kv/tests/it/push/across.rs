@@ -64,10 +64,10 @@ async fn scripts_of_a_group_without_a_quorum_hold_up_no_others() {
     // While its leader's lease lasts, a script could still propose a write, with an unknown outcome.
     client.until(&format!("GET {c}"), "-CLUSTERDOWN").await;
     // Served one by one, these would take longer than the deadline of the next reply.
-    let mut waiting = Vec::new();
-    for _ in 0..100 {
+    let (mut waiting, count) = (Vec::new(), "EVAL return(redis.call('dbsize')) 0");
+    for script in [&set(&c), count].repeat(100) {
         let mut other = site.connect(n(1)).await;
-        other.send(&set(&c)).await;
+        other.send(script).await;
         waiting.push(other);
     }
     assert_eq!(client.retry(&set(&a)).await, "OK");
