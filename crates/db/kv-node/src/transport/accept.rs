@@ -17,6 +17,7 @@ use crate::transport::inbound::{Inbound, PeerQueue, log_end};
 use crate::transport::join::answer_ask;
 use crate::transport::link::prepare;
 use crate::transport::peers::Transport;
+use crate::transport::stream::keep_alive;
 
 /// The timeout for the first bytes of a new connection, which identify its protocol.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
@@ -133,8 +134,10 @@ async fn converse(
     }
     if kind == Kind::Fetch {
         // A backup reads its groups one after another, and Linux applies the timeout also to a
-        // receiver that merely does not read. Keepalive still detects a dead one.
+        // receiver that merely does not read. With data in flight, a dead one is then detected
+        // only by `tcp_retries2`, after a quarter of an hour.
         socket2::SockRef::from(writer.socket()).set_tcp_user_timeout(None)?;
+        keep_alive(writer.socket())?;
     }
     if matches!(kind, Kind::Fetch | Kind::Follow | Kind::Push) {
         let (mut reader, writer) = reader.into_split();

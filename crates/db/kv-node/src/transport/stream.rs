@@ -9,6 +9,7 @@ use listen::{ReadHalf, WriteHalf};
 use socket2::{SockRef, TcpKeepalive};
 use stdx::{LogIndex, NodeId};
 use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::transport::dial::dial_either;
@@ -32,16 +33,20 @@ pub(crate) async fn open(
     let dialled = timeout(CONNECT_TIMEOUT, dial_either(transport.tls(), &address)).await;
     let stream = dialled.map_err(io::Error::from)??;
     prepare(stream.socket())?;
-    // This side may only read, so nothing else would detect a peer that has lost power.
-    let keepalive = TcpKeepalive::new()
-        .with_time(KEEPALIVE)
-        .with_interval(KEEPALIVE);
-    SockRef::from(stream.socket()).set_tcp_keepalive(&keepalive)?;
+    keep_alive(stream.socket())?;
     let (reader, mut writer) = stream.into_split();
     writer.write_all(&PREFACE).await?;
     writer.write_all(&first).await?;
     writer.flush().await?;
     Ok((ItemReader::new(reader), writer))
+}
+
+/// Detects a peer that has lost power while this side sends nothing.
+pub(super) fn keep_alive(socket: &TcpStream) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE)
+        .with_interval(KEEPALIVE);
+    SockRef::from(socket).set_tcp_keepalive(&keepalive)
 }
 
 pub(crate) fn put_revisions(piece: &Piece) -> Bytes {
