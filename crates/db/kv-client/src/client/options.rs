@@ -17,7 +17,7 @@ pub struct Options {
     /// The timeout of a call, including all retries. Default 10 s.
     pub timeout: Duration,
     /// The timeout after which a read, or a write with an idempotency key, is retried at another
-    /// node. It doubles whenever all nodes have timed out. Default 2 s.
+    /// node. It doubles after every two timeouts, or after each with one address. Default 2 s.
     pub attempt_timeout: Duration,
     /// Connections to each node: one carries some 50,000 calls a second. Default 1.
     pub connections: usize,
