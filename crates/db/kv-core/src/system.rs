@@ -20,6 +20,8 @@ use crate::wire::{DecodeError, put_number, put_string, take_number, take_string}
 pub const SHARDS: &[u8] = b"shards";
 /// The cluster-specific prefix of the nodes' listener addresses.
 pub const DOORS: &[u8] = b"doors/";
+/// The cluster-specific record with the value of `notify-keyspace-events`.
+pub const KEYSPACE_EVENTS: &[u8] = b"doors/notify-keyspace-events";
 /// The cluster-specific prefix of the roster of nodes that hold read leases.
 pub const LEASES: &[u8] = b"leases/";
 /// The cluster-specific prefix of the outcomes of restores.
@@ -104,13 +106,15 @@ impl SystemRecords {
     }
 
     /// Takes over the scripts of a backup, and its other records unless there are such records
-    /// here. Without sharding, any record but scripts and the lease roster rules those out.
+    /// here. Without sharding, any record but scripts and the cluster's settings rules those out.
     pub(crate) fn adopt(&mut self, backup: &Self, is_sharded: bool) {
         let is_script = |name: &Bytes| name.starts_with(SCRIPTS);
         let takes_all = if is_sharded {
             self.portable().0.by_name.keys().all(is_script)
         } else {
-            let is_neutral = |name: &Bytes| is_script(name) || name.starts_with(LEASES);
+            let is_neutral = |name: &Bytes| {
+                is_script(name) || name.starts_with(LEASES) || name == KEYSPACE_EVENTS
+            };
             !self.0.by_name.is_empty() && self.0.by_name.keys().all(is_neutral)
         };
         let backup = backup.portable();
@@ -339,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_roster_neither_keeps_out_the_users_of_a_backup_nor_comes_from_one() {
+    fn settings_neither_keep_out_the_users_of_a_backup_nor_come_from_one() {
         let of = |writes: &[_]| {
             let mut records = SystemRecords::default();
             records.change(&change(&[], writes));
@@ -347,10 +351,11 @@ mod tests {
         };
         let backup = of(&[("users/a", Some("rules")), ("leases/1", Some("on"))]);
         for is_sharded in [false, true] {
-            let mut records = of(&[("leases/2", Some("on"))]);
+            let events = str::from_utf8(KEYSPACE_EVENTS).unwrap();
+            let mut records = of(&[("leases/2", Some("on")), (events, Some("Ex"))]);
             records.adopt(&backup, is_sharded);
             let names: Vec<_> = records.list(b"").map(|(name, _)| name).collect();
-            assert_eq!(names, ["leases/2", "users/a"]);
+            assert_eq!(names, [events, "leases/2", "users/a"]);
         }
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::system::KEYSPACE_EVENTS;
 use kv_core::{Batch, Command, EventFilter, Reply, SystemChange};
 use push_core::wire::{Request, Response};
 use push_core::{Kind, Message, Wanted};
@@ -18,7 +19,6 @@ use crate::features::level::Feature;
 use crate::node::handle::execute_error;
 use crate::push::broker::Broker;
 use crate::push::feed;
-use crate::push::hub::EVENTS_RECORD;
 use crate::push::waiting::Waiting;
 use crate::shards::follow::{FollowError, Places};
 
@@ -92,7 +92,7 @@ impl Database {
         let (text, mut batch) = (filter.to_string(), Batch::new());
         batch.push(&Command::System(Box::new(SystemChange {
             expected: Vec::new(),
-            writes: vec![(EVENTS_RECORD, Some(text.as_bytes()))],
+            writes: vec![(KEYSPACE_EVENTS, Some(text.as_bytes()))],
         })));
         let Some(Reply::Version(_)) = self.execute(batch).await?.pop() else {
             return Err(ExecuteError::Overloaded);

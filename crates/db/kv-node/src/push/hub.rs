@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::system::KEYSPACE_EVENTS;
 use kv_core::{Effect, Effects, EventFilter, SystemRecords};
 use parking_lot::{Mutex, RwLock};
 use push_core::wire::{Request, Response};
@@ -16,9 +17,6 @@ use tokio::sync::{Notify, oneshot, watch};
 use crate::clock;
 use crate::push::broker::Broker;
 use crate::push::link::{Link, encode};
-
-/// The system record with the value of `notify-keyspace-events`. Backups omit its prefix.
-pub(super) const EVENTS_RECORD: &[u8] = b"doors/notify-keyspace-events";
 
 /// Shared by the Raft thread, the bus and all connections.
 #[derive(Debug)]
@@ -102,7 +100,7 @@ impl Hub {
             if records.revision() < self.revision.load(Ordering::Acquire) {
                 return false;
             }
-            let record = records.get(EVENTS_RECORD);
+            let record = records.get(KEYSPACE_EVENTS);
             let filter = record.and_then(|record| EventFilter::parse(&record.value));
             let filter = filter.unwrap_or_default();
             self.event_bits.store(filter.bits(), Ordering::Relaxed);
