@@ -1,8 +1,9 @@
 //! `kontiki lsp recv`: receives from `send`.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -274,8 +275,10 @@ fn begin(from: ConnId, header: &Header, temporary: &Path, path: &Path) -> Result
     let name = || temporary.display().to_string();
     let file = File::create_new(temporary).with_context(name)?;
     if let Ok(replaced) = path.metadata() {
-        file.set_permissions(replaced.permissions())
-            .with_context(name)?;
+        // Only root may give a file away. Setuid and setgid do not pass to a sender's contents.
+        let _not_permitted = fchown(&file, Some(replaced.uid()), Some(replaced.gid()));
+        let permissions = Permissions::from_mode(replaced.mode() & 0o777);
+        file.set_permissions(permissions).with_context(name)?;
     }
     Ok(Arriving {
         from,

@@ -1,6 +1,8 @@
 //! `kontiki lsp`: its commands against each other, as processes.
 
+use std::fs::Permissions;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, ChildStderr, Command, Output, Stdio};
 
 mod ending;
@@ -119,6 +121,21 @@ fn a_file_arrives_whole_or_not_at_all() {
     let (ok, _, errors) = receiver.finish();
     assert!(ok, "{errors}");
     assert_eq!(std::fs::read(&to).unwrap(), contents);
+}
+
+#[test]
+fn a_replaced_file_keeps_its_mode_except_setuid() {
+    let directory = tempfile::tempdir().unwrap();
+    let (from, to) = (directory.path().join("from"), directory.path().join("to"));
+    std::fs::write(&from, "new").unwrap();
+    for (before, after) in [(0o600, 0o600), (0o4700, 0o700)] {
+        std::fs::write(&to, "old").unwrap();
+        std::fs::set_permissions(&to, Permissions::from_mode(before)).unwrap();
+        let receiver = Running::listen("recv", &["--into", to.to_str().unwrap()]);
+        run(&["send", &receiver.address, from.to_str().unwrap()], "");
+        assert!(receiver.finish().0);
+        assert_eq!(to.metadata().unwrap().permissions().mode() & 0o7777, after);
+    }
 }
 
 #[test]
