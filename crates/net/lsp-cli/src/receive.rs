@@ -21,8 +21,8 @@ use super::ending::{self, Delivery};
 use super::send::{Header, Receipt, print_rate, progress};
 use super::{ListenArgs, ProtocolArgs, counted};
 
-/// The limit on bytes still printed after Ctrl-C, twice the receive window. They were acknowledged,
-/// so their senders consider them delivered.
+/// The limit on a client's bytes that are still printed after Ctrl-C, twice the receive window. They
+/// were acknowledged, so it considers them delivered.
 const LEFT_BYTES_MAX: usize = 8 << 20;
 
 const UNCONFIRMED: &str = "the file is stored, but its sender may not know it";
@@ -102,18 +102,20 @@ async fn print_lines(server: &Server, printed: &mut Printed) -> Result<()> {
     }
 }
 
-/// Returns false if it stopped at the limit.
+/// Returns false if it has disconnected a client at the limit.
 async fn print_backlog(server: &Server, printed: &mut Printed) -> Result<bool> {
-    let mut bytes = 0;
-    while bytes < LEFT_BYTES_MAX {
-        consume_budget().await;
-        let Some((id, message)) = server.try_read()? else {
-            return Ok(true);
-        };
-        bytes += 1 + message.as_ref().map_or(0, Bytes::len);
+    let mut taken = BTreeMap::<ConnId, usize>::new();
+    while let Some((id, message)) = server.try_read()? {
+        let bytes = taken.entry(id).or_default();
+        *bytes += 1 + message.as_ref().map_or(0, Bytes::len);
+        if *bytes > LEFT_BYTES_MAX {
+            // It may be closed already.
+            let _closed = server.close_conn(id);
+        }
         printed.take(server, id, message).await?;
+        consume_budget().await;
     }
-    Ok(false)
+    Ok(taken.values().all(|bytes| *bytes <= LEFT_BYTES_MAX))
 }
 
 /// Counts of the printed messages.

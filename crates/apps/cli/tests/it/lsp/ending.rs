@@ -311,3 +311,22 @@ fn a_stop_before_the_first_connection_does_not_wait() {
         assert_eq!((code, last), (Some(1), expected));
     }
 }
+
+#[test]
+fn an_interrupted_receiver_prints_the_backlog_of_every_sender() {
+    let mut receiver = Running::listen("recv", &[]);
+    // Each fits its receive window while nothing is printed.
+    let lines = format!("{}\n", "y".repeat(999)).repeat(3_000);
+    for _ in 0..3 {
+        assert!(
+            super::run(&["send", &receiver.address], &lines)
+                .status
+                .success()
+        );
+    }
+    receiver.interrupt();
+    let mut out = receiver.child.stdout.take().unwrap();
+    let printed = std::io::copy(&mut out, &mut std::io::sink()).unwrap();
+    assert_eq!(printed, 3 * lines.len() as u64);
+    assert_eq!(receiver.ended().0, Some(0));
+}
