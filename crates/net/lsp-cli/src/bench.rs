@@ -95,7 +95,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
     {
         bail!("--rate must be above 0");
     }
-    let mut signals = Signals::new()?;
+    let mut signals = ending::signals()?;
     let (address, local) = if let Some(address) = &args.server {
         (address.clone(), None)
     } else {

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Args;
 use cli_base::note;
-use cli_base::process::Signals;
 use lsp::{ConnError, ConnId, Server, WriteError};
 use lsp_core::limits::PAYLOAD_BYTES_MAX;
 
@@ -27,7 +26,7 @@ pub(crate) struct EchoArgs {
 }
 
 pub(crate) async fn run(args: EchoArgs) -> Result<ExitCode> {
-    let mut signals = Signals::new()?;
+    let mut signals = ending::signals()?;
     let mut config = args.protocol.config();
     // Any message that can be received can be echoed.
     config.core.payload_bytes_max = PAYLOAD_BYTES_MAX;

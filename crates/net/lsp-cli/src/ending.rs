@@ -18,6 +18,22 @@ use super::counted;
 /// The delay before a notice explains what the command is waiting for.
 const SILENT: Duration = Duration::from_millis(700);
 
+/// The time that a command has to report its outcome after a second Ctrl-C.
+const EXIT_GRACE: Duration = Duration::from_secs(5);
+
+/// Installs the signal handlers. A second signal also ends a command whose output is blocked.
+pub(super) fn signals() -> Result<Signals> {
+    let mut watched = Signals::new()?;
+    tokio::spawn(async move {
+        watched.asked().await;
+        watched.insisted().await;
+        tokio::time::sleep(EXIT_GRACE).await;
+        #[expect(clippy::exit, reason = "the main thread is blocked in a write")]
+        std::process::exit(2)
+    });
+    Signals::new()
+}
+
 /// The delivery status of the written messages.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Delivery {

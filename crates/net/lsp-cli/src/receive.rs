@@ -42,7 +42,7 @@ pub(crate) struct ReceiveArgs {
 }
 
 pub(crate) async fn run(args: ReceiveArgs) -> Result<ExitCode> {
-    let mut signals = Signals::new()?;
+    let mut signals = ending::signals()?;
     let into = args.into.as_deref().map(destination).transpose()?;
     let server = args.listen.bind(args.protocol.config()).await?;
     match &into {

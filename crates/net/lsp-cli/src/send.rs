@@ -98,7 +98,7 @@ impl Source {
 
 pub(crate) async fn run(args: SendArgs) -> Result<ExitCode> {
     let source = args.file.as_deref().map(Source::open).transpose()?;
-    let mut signals = Signals::new()?;
+    let mut signals = ending::signals()?;
     let config = with_short_queue(args.protocol.config(), source.as_ref());
     let client = tokio::select! {
         client = args.server.connect(config) => client?,

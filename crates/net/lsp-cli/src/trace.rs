@@ -15,13 +15,12 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use cli_base::address::resolve;
 use cli_base::note;
-use cli_base::process::Signals;
 use rustix::io::Errno;
 use stdx::Prng;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-use super::ListenArgs;
+use super::{ListenArgs, ending};
 
 mod packet;
 
@@ -60,7 +59,7 @@ pub(crate) struct TraceArgs {
 }
 
 pub(crate) async fn run(args: TraceArgs) -> Result<ExitCode> {
-    let mut signals = Signals::new()?;
+    let mut signals = ending::signals()?;
     let server = resolve(&args.server)?;
     let listen = args.listen.address()?;
     anyhow::ensure!(

@@ -330,3 +330,19 @@ fn an_interrupted_receiver_prints_the_backlog_of_every_sender() {
     assert_eq!(printed, 3 * lines.len() as u64);
     assert_eq!(receiver.ended().0, Some(0));
 }
+
+#[test]
+fn repeated_interrupts_end_a_receiver_whose_output_is_blocked() {
+    let mut receiver = Running::listen("recv", &[]);
+    let line = format!("{}\n", "y".repeat(999)).repeat(1_000);
+    assert!(
+        super::run(&["send", &receiver.address], &line)
+            .status
+            .success()
+    );
+    crate::cluster::wait_until("it exits", || {
+        receiver.interrupt();
+        receiver.child.try_wait().unwrap().is_some()
+    });
+    assert_eq!(receiver.child.wait().unwrap().code(), Some(2));
+}
