@@ -314,6 +314,12 @@ mod tests {
         Client::connect(address, config).await.unwrap()
     }
 
+    #[test]
+    fn a_line_without_an_end_is_cut() {
+        let line = read_lines(io::repeat(b'x')).blocking_recv().unwrap();
+        assert_eq!(line.unwrap().len() as u64, LINE_BYTES_MAX);
+    }
+
     #[tokio::test]
     async fn a_peer_that_replies_does_not_block_the_sender() {
         let source = Source {

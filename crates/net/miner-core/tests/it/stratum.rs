@@ -218,3 +218,22 @@ fn silent_and_foreign_clients_are_disconnected() {
         [Action::Close(_), Action::Close(_), Action::Close(_)]
     ));
 }
+
+#[test]
+fn rolled_bits_may_replace_or_join_those_of_the_job() {
+    let mut miner = Miner::ready(HARD);
+    miner.call("mining.configure", &json!([["version-rolling"], {}]));
+    let work = Work {
+        version: 0x2002_0000,
+        ..(*work(1, 1, HARD)).clone()
+    };
+    miner.session.on_work(miner.now, Arc::new(work));
+    miner.receive();
+    for (own, base) in [(1, "20020000"), (2, "20000000")] {
+        miner.job[5] = json!(base);
+        let (mut share, _) = miner.find(own, true, 1);
+        share.as_array_mut().unwrap().push(json!("00010000"));
+        assert_eq!(miner.submit(&share), true, "{base}");
+        assert_eq!(miner.submit(&share), 22);
+    }
+}
