@@ -4,7 +4,7 @@
 //! at most one write in flight. The records of a batch are written concurrently, up to a bound, so
 //! that the store can group-commit them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kv::store::{Store, StoreError};
@@ -40,6 +40,8 @@ pub(crate) struct Saver {
     waiting: Batch,
     /// At most one batch is being written.
     writing: JoinSet<Batch>,
+    /// The keys of that batch.
+    in_flight: BTreeSet<String>,
 }
 
 impl Saver {
@@ -48,6 +50,7 @@ impl Saver {
             store,
             waiting: Batch::new(),
             writing: JoinSet::new(),
+            in_flight: BTreeSet::new(),
         }
     }
 
@@ -95,6 +98,7 @@ impl Saver {
             && !self.waiting.is_empty()
         {
             let batch = core::mem::take(&mut self.waiting);
+            self.in_flight = batch.keys().cloned().collect();
             self.writing.spawn(write(store.clone(), batch));
         }
     }
@@ -113,6 +117,7 @@ impl Saver {
         match self.writing.join_next().await {
             None => {}
             Some(Ok(failed)) => {
+                self.in_flight.clear();
                 for (key, value) in failed {
                     self.waiting.entry(key).or_insert(value);
                 }
@@ -125,24 +130,23 @@ impl Saver {
     pub(crate) async fn close(mut self) -> Result<usize, StoreError> {
         // Against an unreachable cluster, each wave of writes would take the client's timeout.
         let deadline = tokio::time::Instant::now() + CLOSE_TIMEOUT;
-        let mut in_flight = 0;
         for _ in 0..=LAST_TRIES {
-            let count = self.waiting.len().max(1);
             self.start();
             if timeout_at(deadline, self.finish()).await.is_err() {
                 error!("cannot save the jobs in time; giving up");
                 self.writing.abort_all();
-                in_flight = count;
                 break;
             }
         }
-        for key in self.waiting.keys() {
+        let mut unsaved = self.in_flight;
+        unsaved.extend(self.waiting.into_keys());
+        for key in &unsaved {
             error!(key, "cannot save the job; giving up");
         }
         if let Some(store) = self.store {
             store.close().await?;
         }
-        Ok(self.waiting.len().max(in_flight))
+        Ok(unsaved.len())
     }
 }
 
@@ -186,4 +190,18 @@ async fn write_one(
         error!(key, %error, "cannot save the job; retrying");
         (key, value)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn closing_gives_up_on_a_stalled_write_and_counts_each_unsaved_job_once() {
+        let mut saver = Saver::new(None);
+        saver.writing.spawn(core::future::pending());
+        saver.in_flight = ["a", "b"].map(str::to_owned).into();
+        saver.waiting = ["b", "c"].map(|key| (key.to_owned(), None)).into();
+        assert_eq!(saver.close().await.unwrap(), 3);
+    }
 }
