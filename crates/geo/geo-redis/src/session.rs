@@ -145,6 +145,17 @@ impl Session {
         Route::Queued
     }
 
+    /// Refuses a request while the region cannot serve this client. A transaction still begins and
+    /// ends, so that none of its commands runs if the region recovers in the middle.
+    pub fn refuse(&mut self, request: &Request<'_>, error: String) -> Route {
+        match Command::of(request) {
+            Ok(command) if self.is_in_transaction || command.spec().name == "multi" => {
+                self.refuse_transaction(command)
+            }
+            _ => Route::Error(error),
+        }
+    }
+
     /// Fails a transaction as Redis does if it cannot queue a command. If `MULTI` itself failed,
     /// the commands of a client that has not waited for its reply would run one by one.
     fn refuse_transaction(&mut self, command: Command) -> Route {

@@ -152,7 +152,7 @@ impl Connection {
             requests += 1;
             let route = match &self.unavailable {
                 None => self.session.route(&request, &mut self.pipeline),
-                Some(refusal) => Route::Error(error_of(refusal)),
+                Some(refusal) => self.session.refuse(&request, error_of(refusal)),
             };
             match route {
                 Route::Queued if self.pipeline.is_full() => self.execute().await?,
