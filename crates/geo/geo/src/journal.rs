@@ -168,6 +168,8 @@ struct Shared {
     log_bytes: AtomicU64,
     state_bytes: AtomicU64,
     is_writing_state: AtomicBool,
+    /// When a checkpoint was last abandoned. Each attempt takes what is left of a full disk.
+    abandoned: Mutex<Option<Instant>>,
 }
 
 enum Item {
@@ -211,7 +213,7 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
         position: AtomicU64::new(last.get()),
         log_bytes: AtomicU64::new(log_bytes),
         state_bytes: AtomicU64::new(state_bytes),
-        is_writing_state: AtomicBool::new(false),
+        ..Shared::default()
     });
     let (queue, items) = sync_channel(QUEUE_RECORDS);
     let failures = Arc::<Failures>::default();
@@ -239,8 +241,9 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
 impl Shared {
     /// Ends a checkpoint. It has a size unless it was abandoned.
     fn end_state(&self, bytes: Option<u64>) {
-        if let Some(bytes) = bytes {
-            self.state_bytes.store(bytes, Ordering::Relaxed);
+        match bytes {
+            Some(bytes) => self.state_bytes.store(bytes, Ordering::Relaxed),
+            None => *self.abandoned.lock() = Some(Instant::now()),
         }
         self.is_writing_state.store(false, Ordering::Relaxed);
     }
@@ -272,7 +275,9 @@ impl Journal for Disk {
     fn wants_checkpoint(&self) -> bool {
         let log = self.shared.log_bytes.load(Ordering::Relaxed);
         let state = self.shared.state_bytes.load(Ordering::Relaxed);
-        log > LOG_BYTES.max(state) && !self.shared.is_writing_state.load(Ordering::Relaxed)
+        log > LOG_BYTES.max(state)
+            && !self.shared.is_writing_state.load(Ordering::Relaxed)
+            && (self.shared.abandoned.lock()).is_none_or(|at| at.elapsed() >= FAILURE_LASTS)
     }
 
     fn position(&self) -> u64 {
