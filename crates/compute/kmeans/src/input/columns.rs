@@ -278,6 +278,23 @@ pub(super) fn check_column(
     ))
 }
 
+/// A note on a column that has no number in the sampled rows, and may have none at all.
+pub(super) fn doubt_about_column(
+    columns: &Columns<'_>,
+    points: &[Vec<Cow<'_, [u8]>>],
+    at: usize,
+) -> Option<String> {
+    let mut cells = points.iter().filter_map(|row| row.get(at));
+    cells.all(|cell| is_missing(cell)).then(|| {
+        format!(
+            "has no value in {} in its first {} rows; --drop {} leaves it out",
+            columns.label(at),
+            points.len(),
+            columns.handle(at)
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use mapreduce_data::fields;
 
 use crate::input::cells::{self, Cells, Decimal, integer, is_missing, is_number};
-use crate::input::columns::{Columns, Header, Reading, aside, check_column};
+use crate::input::columns::{Columns, Header, Reading, aside, check_column, doubt_about_column};
 use crate::input::{comments, numbers};
 
 /// The number of lines that are sampled.
@@ -166,6 +166,7 @@ fn look_at(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
             offset: Some(table.lines[first].offset),
             what,
         })?;
+        notes.extend(doubt_about_column(&columns, points, at));
     }
     let taken = points.iter().flat_map(|row| {
         let cells = take.iter().filter_map(move |&at| row.get(at));

@@ -116,6 +116,9 @@ fn a_column_may_be_missing_in_all_sampled_rows() {
     let (outcome, _) = World::new(Missing::Mean).fit(&text, 1).unwrap();
     close(&outcome.centers, &[308.0 / 302.0, 6.0]);
     fails(World::new(Missing::Refuse).fit(&text, 1), "--missing");
+    let world = World::new(Missing::Skip);
+    let dataset = world.dataset(&world.write("empty.csv", text)).unwrap();
+    assert!(dataset.notes().any(|it| it.contains("--drop y")));
 }
 
 #[test]
