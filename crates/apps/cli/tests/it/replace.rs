@@ -77,6 +77,22 @@ fn one_command_replaces_a_wiped_node_and_restores_every_replica() {
 }
 
 #[test]
+fn a_replacement_that_would_leave_no_live_majority_changes_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = sharded(directory.path(), "1,2,3");
+    cluster.kill_node(2);
+    wait_for_status(&cluster, |status| {
+        status.contains("under-replicated (2 of 3 replicas): groups 1, 2, 3")
+    });
+    let refused = command(&cluster, &["member", "replace", "2"]);
+    let errors = String::from_utf8_lossy(&refused.stderr);
+    assert!(errors.contains("node 3 is down: start it"), "{errors}");
+    for key in KEYS {
+        printed(&cluster, &["put", key, "new"]);
+    }
+}
+
+#[test]
 fn a_wiped_majority_does_not_form_an_empty_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3);

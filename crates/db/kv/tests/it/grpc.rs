@@ -330,3 +330,29 @@ async fn a_call_that_outlasts_the_attempt_timeout_gets_more_time() {
     assert_eq!(client.append("k", value).await, Outcome::Committed(2 << 20));
     assert_eq!(get(&client, "k").await.map(|it| it.len()), Some(2 << 20));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_stops_reading_after_256_mib() {
+    let frontends = Frontends::open().await;
+    let put = client(&frontends);
+    let put = put.put("large", vec![0; 8 << 20], Expiry::Never).await;
+    assert_eq!(put, Outcome::Committed(()));
+    let get = operation::Operation::Get(pb::GetRequest {
+        key: "large".into(),
+        ..pb::GetRequest::default()
+    });
+    let operation = Some(get);
+    let operations = vec![Operation { operation }; 1_000];
+    let endpoint = Channel::from_shared(format!("http://{}", frontends.grpc)).unwrap();
+    let raw = KvClient::new(endpoint.connect().await.unwrap());
+    let mut raw = raw.max_decoding_message_size(usize::MAX);
+    let response = raw.batch(pb::BatchRequest { operations }).await.unwrap();
+    let results = response.into_inner().results.into_iter();
+    let codes = results.map(|it| match it.result.unwrap() {
+        operation_result::Result::Failure(failure) => Code::from(failure.code),
+        _ => Code::Ok,
+    });
+    let expected = [vec![Code::Ok; 32], vec![Code::OutOfRange; 968]].concat();
+    assert_eq!(codes.collect::<Vec<_>>(), expected);
+    frontends.close().await;
+}

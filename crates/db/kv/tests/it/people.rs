@@ -63,7 +63,11 @@ async fn a_refresh_token_is_good_once_and_its_thief_ends_the_session() {
     let first = people.sign_in("ann", "a").await.unwrap();
     let second = people.refresh(&first.refresh_token).await.unwrap();
     // The reply may have been lost, so a retry is accepted.
+    let grace = store.list(b"accounts/mud/spent/").await.unwrap();
     let third = people.refresh(&first.refresh_token).await.unwrap();
+    // The retry has not renewed the record that allows it.
+    assert_eq!(grace.len(), 1);
+    assert_eq!(store.list(b"accounts/mud/spent/").await.unwrap(), grace);
     people.who(&third.access_token).await.unwrap();
     assert!(is_signed_out(&people.who(&first.access_token).await));
     // But two refreshes later, its use counts as theft.

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use kv::client::{Consistency, Expiry, Outcome};
 use kv::resp_server::{Options, RespServer};
+use kv_proto::kv::v1 as pb;
+use pb::operation::Operation;
 use tonic::Code;
 
 use crate::cluster::{TestCluster, n, within};
@@ -361,6 +363,38 @@ async fn the_same_users_call_over_grpc() {
     let users = root.users().await.committed().unwrap();
     let names: Vec<_> = users.iter().map(|user| &*user.name).collect();
     assert_eq!(names, ["ann", "default", "root"]);
+    frontends.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denied_operation_fails_no_other_of_its_batch() {
+    let frontends = Frontends::open().await;
+    let script = "ACL SETUSER ann on >secret ~a:* +get +set -> +OK";
+    talk(&mut frontends.connect(), script);
+    let operations = ["a:1", "b", "a:2"].map(|key| {
+        let key = bytes::Bytes::from(key);
+        let put = pb::PutRequest {
+            key: key.clone(),
+            ..pb::PutRequest::default()
+        };
+        let get = pb::GetRequest {
+            key,
+            ..pb::GetRequest::default()
+        };
+        (Operation::Put(put), Operation::Get(get))
+    });
+    let (puts, gets): (Vec<_>, Vec<_>) = operations.into_iter().unzip();
+    let operations = puts.into_iter().chain(gets).map(Some);
+    let operations = operations.map(|operation| pb::Operation { operation });
+    let ann = grpc_client(&frontends, Some(("ann", "secret")));
+    let results = ann.batch(operations.collect()).await.committed().unwrap();
+    let codes = results.into_iter().map(|it| match it.result.unwrap() {
+        pb::operation_result::Result::Failure(failure) => Code::from(failure.code),
+        _ => Code::Ok,
+    });
+    let expected = [Code::Ok, Code::PermissionDenied, Code::Ok].repeat(2);
+    assert_eq!(codes.collect::<Vec<_>>(), expected);
+    talk(&mut frontends.connect(), "EXISTS a:1 a:2 b -> :2");
     frontends.close().await;
 }
 
