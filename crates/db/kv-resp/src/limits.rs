@@ -34,8 +34,8 @@ pub(super) const BATCH_COMMANDS_MAX: usize = 4_096;
 /// Encoded bytes of commands that are proposed together; a single command may have more.
 pub(super) const BATCH_BYTES_AIM: usize = 512 << 10;
 
-/// The most bytes of strings that one batch creates by writing at an offset. No heartbeat is sent
-/// while an entry is applied, and 256 MiB can outlast the election timeout.
+/// The most bytes of strings that one batch creates by writing at an offset. No checkpoint can
+/// free memory, and no other client is served, until its entry is applied.
 pub(super) const CREATED_BYTES_MAX: usize = 24 << 20;
 
 /// The largest request whose command enters the log. Its encoded form is never larger.

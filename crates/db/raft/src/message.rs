@@ -382,6 +382,24 @@ impl Message {
             Self::SnapshotPiece(message) => message.term,
         }
     }
+
+    /// A copy without entries, which postpones the receiver's timeout but extends no lease. A driver
+    /// may send it at any later time, since it is no more than a duplicate.
+    ///
+    /// A leader whose lease is waited out has none: it steps down when the lease ends, and every
+    /// duplicate would make its successor wait longer.
+    #[must_use]
+    pub fn keepalive(&self) -> Option<Self> {
+        match self {
+            Self::AppendEntries(append) if !append.lease.duration.is_zero() => None,
+            Self::AppendEntries(append) => Some(Self::AppendEntries(AppendEntries {
+                entries: Entries::default(),
+                ..*append
+            })),
+            Self::AppendEntriesReply(reply) => Some(Self::AppendEntriesReply(*reply)),
+            _ => None,
+        }
+    }
 }
 
 macro_rules! into_message {

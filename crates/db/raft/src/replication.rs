@@ -192,6 +192,20 @@ impl Raft {
         }
     }
 
+    /// The driver has been busy since its last call. A leader has asked its followers nothing
+    /// meanwhile, so their silence does not count against its quorum.
+    pub fn on_pause(&mut self, now: Instant) {
+        let pause = now.since(self.now);
+        self.now = self.now.max(now);
+        if !self.is_quiesced()
+            && let Role::Leader(leader) = &mut self.role
+        {
+            for peer in &mut leader.peers {
+                peer.last_heard = peer.last_heard.after(pause);
+            }
+        }
+    }
+
     /// Handles the leader's timer: sends heartbeats, and checks whether to step down.
     pub(crate) fn on_leader_timeout(&mut self) {
         self.end_lease_wait();

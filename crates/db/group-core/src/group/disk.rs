@@ -28,6 +28,12 @@ impl<H: Host> Group<H> {
         self.disk_watch.is_cut_off = is_cut_off;
     }
 
+    /// The driver has been busy until now, which says nothing about the peers or the disk.
+    pub fn on_pause(&mut self, now: Instant) {
+        self.raft.on_pause(now);
+        self.disk_watch.slow.forget();
+    }
+
     /// Transfers leadership to a healthier voter if this node's disk is full or much slower than
     /// the others', or if the node is partitioned.
     pub(super) fn watch_disk(&mut self, now: Instant) -> bool {

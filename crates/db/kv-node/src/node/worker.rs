@@ -19,6 +19,8 @@
 //! another worker would own others.
 
 mod events;
+mod keepalive;
+mod send;
 pub(super) mod thread;
 mod timer;
 
@@ -38,6 +40,7 @@ use stdx::{GroupId, Instant, NodeId};
 use tokio::task::yield_now;
 use wal::Spares;
 
+use self::keepalive::Keepalive;
 use self::timer::Timer;
 use crate::error::{ExecuteError, describe};
 use crate::ids::{HOME_GROUP, random};
@@ -53,8 +56,6 @@ use crate::node::log_writer::{Job, LogQueue};
 use crate::node::publish::Snapshot;
 use crate::node::shared::Shared;
 use crate::node::status::Role;
-use crate::trace::Record;
-use crate::transport::read_leases::ReadLeaseItems;
 use crate::transport::submission::Submission;
 use crate::transport::{FrameBuilder, Transport};
 use crate::{clock, snapshot};
@@ -86,6 +87,7 @@ pub(crate) struct Worker {
     /// Contact with the home group's leader.
     contact: Contact,
     frames: BTreeMap<NodeId, FrameBuilder>,
+    keepalive: Arc<Keepalive>,
     status_due: Instant,
     /// Something may have changed since the status was published.
     outdated: bool,
@@ -134,6 +136,7 @@ impl Worker {
             resting: Vec::new(),
             writes: Vec::new(),
             frames: BTreeMap::new(),
+            keepalive: Arc::default(),
             status_due: Instant::EPOCH,
             outdated: false,
             noteworthy: true,
@@ -169,8 +172,10 @@ impl Worker {
             // Check the clocks before handling any input.
             let now = self.look_at_clocks(now, timeout);
             self.check_disk_calls(now)?;
+            self.keepalive.set_turn(Some(now));
             self.step(now, &mut drained);
             self.settle(now)?;
+            self.keepalive.set_turn(None);
         }
         self.shared.inbox.close();
         self.groups.wake_all();
@@ -311,6 +316,7 @@ impl Worker {
             && let Some(heartbeat) = self.heartbeats.on_timeout(now)
         {
             self.transport.send_heartbeat(&heartbeat);
+            self.keepalive.note_heartbeat(heartbeat);
         }
         while let Some((id, event)) = self.heartbeats.poll_event() {
             if let Some(group) = self.group(id) {
@@ -428,6 +434,7 @@ impl Worker {
         if group.id == HOME_GROUP {
             let members = group.raft.membership().members();
             self.transport.set_members(&members);
+            self.keepalive.forget_all();
         }
     }
 
@@ -438,9 +445,9 @@ impl Worker {
     }
 
     /// Processes the cores' output until there is none.
-    fn settle(&mut self, now: Instant) -> Result<(), String> {
+    fn settle(&mut self, began: Instant) -> Result<(), String> {
         let mut groups = mem::take(&mut self.groups);
-        let mut busy = true;
+        let (mut now, mut busy) = (began, true);
         while mem::take(&mut busy) {
             // Writes start first: they take longest.
             for group in groups.awake() {
@@ -455,7 +462,12 @@ impl Worker {
             }
             // Apply before sending, so that local readers rarely have to wait for an apply.
             for group in groups.awake() {
-                busy |= self.apply(now, group)?;
+                if self.apply(now, group)? {
+                    (now, busy) = (self.after_apply(now), true);
+                }
+                if now > began {
+                    group.on_pause(now);
+                }
                 if group.id == HOME_GROUP {
                     self.shared.check_roster(group.raft.membership());
                 }
@@ -470,6 +482,10 @@ impl Worker {
                 group.host.replies.flush();
             }
             self.send(&mut groups);
+            if now > began {
+                // The next round tells all groups of the pause.
+                groups.wake_all();
+            }
             for group in groups.awake() {
                 busy |= self.storage(group);
                 busy |= self.events(group);
@@ -488,31 +504,11 @@ impl Worker {
         Ok(())
     }
 
-    fn send(&mut self, groups: &mut Groups) {
-        let mut read_leases = ReadLeaseItems::default();
-        for group in groups.awake() {
-            while let Some(envelope) = group.raft.poll_transmit() {
-                group
-                    .host
-                    .note(|| Record::of_message(envelope.to, &envelope.message));
-                let frame = self.frames.entry(envelope.to).or_default();
-                if let Some(item) = frame.push(group.id, &envelope.message) {
-                    self.transport.send(envelope.to, item);
-                }
-            }
-            while let Some((to, message)) = group.raft.poll_read_lease_message() {
-                read_leases.push(to, group.id, message);
-            }
-        }
-        for (to, frame) in &mut self.frames {
-            if let Some(item) = frame.finish() {
-                self.transport.send(*to, item);
-            }
-        }
-        // Last, so that a grant follows the entries that it requires.
-        for (to, item) in read_leases.finish() {
-            self.transport.send(to, item);
-        }
+    /// The time of the turn, which stands still unless an apply has delayed the heartbeats.
+    fn after_apply(&self, now: Instant) -> Instant {
+        let later = clock::now();
+        let is_long = later.since(now) >= self.shared.config.raft.heartbeat_interval;
+        if is_long { later } else { now }
     }
 
     fn apply(&mut self, now: Instant, group: &mut Group) -> Result<bool, String> {
@@ -632,6 +628,7 @@ impl Worker {
         let update = |in_flight: &mut _| group.update_in_flight(in_flight);
         published.read_lease.update(is_held, update);
         if shown.is_news {
+            self.keepalive.forget(group.id);
             published.set_leadership(shown.leadership, shown.leads);
             self.noteworthy = true;
             if group.id == HOME_GROUP {

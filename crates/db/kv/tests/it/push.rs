@@ -8,6 +8,8 @@ mod contention;
 mod databases;
 mod diagnostics;
 mod events;
+#[cfg(target_os = "linux")]
+mod long_commands;
 mod permissions;
 mod pubsub;
 mod replicas;

@@ -5,6 +5,7 @@
 mod cluster;
 mod codec;
 mod disk;
+mod keepalives;
 mod leases;
 mod limits;
 mod nonsense;

@@ -19,13 +19,15 @@ pub(crate) fn run(
     working: SyncSender<()>,
 ) -> Result<(), String> {
     let runtime = Builder::new_current_thread().enable_io().build();
-    let runtime = runtime.map_err(|error| format!("cannot start the Raft thread: {error}"))?;
+    let failed = |error| format!("cannot start the Raft thread: {error}");
+    let runtime = runtime.map_err(failed)?;
+    let keepalives = worker.start_keepalives().map_err(failed)?;
     let transport = worker.transport.clone();
     runtime.spawn(serve_inbound(transport.clone(), links));
     // As a task it runs after the links that were woken before it; `block_on` would put it first.
     let worked = runtime.block_on(runtime.spawn(worker.run()));
     worked.unwrap_or_else(|error| resume_unwind(error.into_panic()))?;
-    drop(working);
+    drop((keepalives, working));
     runtime.block_on(transport.closed());
     Ok(())
 }

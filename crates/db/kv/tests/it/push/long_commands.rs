@@ -1,0 +1,47 @@
+//! Commands that take longer than the election timeout.
+
+use std::time::{Duration, Instant};
+
+use super::Site;
+use crate::cluster::{TestCluster, n};
+
+/// It outlasts the longest election timeout.
+const LONG: Duration = Duration::from_millis(2_200);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_transaction_causes_no_election() {
+    let mut cluster = TestCluster::new(3);
+    cluster.tune = |config| {
+        config.raft.election_timeout_min = Duration::from_secs(1);
+        config.raft.election_timeout_max = Duration::from_secs(2);
+        config.execute_timeout = testkit::DEADLINE;
+    };
+    for node in 1..=3 {
+        cluster.start(n(node)).await;
+    }
+    let leader = cluster.leader().await;
+    // The other follower is needed for the quorum, and has no reply in flight during an apply.
+    cluster.kill(n(leader.get() % 3 + 1));
+    let site = Site::around(cluster);
+    let mut client = site.connect(leader).await;
+    let members: Vec<_> = (0..10_000).map(|it| it.to_string()).collect();
+    client
+        .write(&format!("SADD set {}", members.join(" ")))
+        .await;
+    let term = || site.cluster.handle(leader).monitor().status().term;
+    let (first_term, mut count, mut took) = (term(), 4, Duration::ZERO);
+    while took < LONG {
+        let (began, copies) = (Instant::now(), "SUNIONSTORE copy set\n".repeat(count));
+        client.send(&format!("MULTI\n{copies}EXEC")).await;
+        client
+            .expect(&[vec!["OK"], vec!["QUEUED"; count]].concat())
+            .await;
+        assert!(client.next().await.starts_with("[10000"));
+        took = began.elapsed();
+        // The follower applies it after the leader, and must answer in spite of that.
+        site.cluster.assert_agreement().await;
+        count *= if took < LONG / 8 { 8 } else { 2 };
+    }
+    assert_eq!(client.call("SET after 1").await, "OK");
+    assert_eq!(term(), first_term);
+}
