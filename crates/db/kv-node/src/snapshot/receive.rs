@@ -284,7 +284,15 @@ pub(crate) fn clean_up(dir: &Path) -> Result<(), StartError> {
     // The order matters: without its data, a leftover meta file would stop the next start.
     remove(&dir.join("install.meta"));
     for entry in fs::read_dir(dir).map_err(failed)? {
-        remove(&entry.map_err(failed)?.path());
+        let entry = entry.map_err(failed)?;
+        // The data directory may have had a folder of this name before its first start.
+        let is_own = |start| entry.file_name().to_string_lossy().starts_with(start);
+        if ["install.", "receiving", "sending-"]
+            .into_iter()
+            .any(is_own)
+        {
+            remove(&entry.path());
+        }
     }
     Ok(())
 }
@@ -307,6 +315,18 @@ mod tests {
             .apply(LogIndex::new(1), Term::new(1), &payload, None)
             .unwrap();
         engine
+    }
+
+    #[test]
+    fn cleaning_up_leaves_the_files_of_others() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["install.data", "receiving", "sending-01", "monday.tar"] {
+            fs::write(dir.path().join(name), "").unwrap();
+        }
+        clean_up(dir.path()).unwrap();
+        let left = fs::read_dir(dir.path()).unwrap();
+        let left: Vec<_> = left.map(|it| it.unwrap().file_name()).collect();
+        assert_eq!(left, ["monday.tar"]);
     }
 
     fn base() -> LogBase {
