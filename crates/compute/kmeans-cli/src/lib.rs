@@ -464,6 +464,13 @@ fn report(outcome: &Outcome, options: &Options, output: &Path, files: &[PathBuf]
             last.empty
         ));
     }
+    let counts = outcome.counts.iter().enumerate();
+    let empty: Vec<_> = counts.filter(|it| *it.1 == 0).map(|it| it.0).collect();
+    if options.mini_batch.is_some() && !empty.is_empty() {
+        text.push_str(&format!(
+            "clusters {empty:?} are empty, and --mini-batch does not reseed them\n"
+        ));
+    }
     text.push_str(&listing(output, files));
     io::stdout().write_all(text.as_bytes())?;
     Ok(())

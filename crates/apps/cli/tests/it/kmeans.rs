@@ -87,6 +87,17 @@ fn undisturbed(input: &Path, directory: &Path, k: u32) -> Vec<Vec<u8>> {
 }
 
 #[test]
+fn a_cluster_that_mini_batches_leave_empty_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let (input, seeds) = (points(directory.path()), directory.path().join("seeds.csv"));
+    fs::write(&seeds, "0,7\n9,1\n500,500\n").unwrap();
+    let arguments = ["--mini-batch", "10", "--max-iterations", "3", "--init"];
+    let mut command = job(&input, &directory.path().join("out"), 3, &arguments);
+    let summary = succeeds(&command.arg(seeds).output().unwrap());
+    assert!(summary.contains("clusters [2] are empty"), "{summary}");
+}
+
+#[test]
 fn a3_mappers_reducers_clusters_and_iterations_vary() {
     let directory = tempfile::tempdir().unwrap();
     let input = points(directory.path());
