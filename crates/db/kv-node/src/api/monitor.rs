@@ -282,25 +282,23 @@ impl Monitor {
         Some(text.into())
     }
 
-    /// Explains why a leader cannot commit, if too few zones are available.
-    fn missing_zones(&self, snapshot: &Snapshot) -> Option<Box<str>> {
-        let members = &snapshot.membership;
-        let commit = members.zones.commit;
-        if snapshot.role != Role::Leader || commit <= 1 {
+    /// Explains why a group that this node leads cannot commit, if too few zones are available.
+    fn missing_zones(&self, home: &Snapshot) -> Option<Box<str>> {
+        if home.membership.zones.commit <= 1 {
             return None;
         }
-        let (now, silence) = (
-            clock::now(),
-            self.home.node().config.raft.election_timeout_max,
-        );
-        let heard = |peer: &&raft::PeerProgress| now.since(peer.last_heard) <= silence;
-        let others = snapshot.progress.iter().filter(heard).map(|peer| peer.id);
-        let there = others.chain([self.home.node().identity.node]);
-        let found = members
-            .zones
-            .span(there.filter(|id| members.voters.contains(id)));
-        let text = format!("writes wait: a commit must span {commit} zones; reachable: {found}");
-        (found < usize::from(commit)).then(|| text.into())
+        let live = self.live_nodes();
+        let replicas = self.home.node().replicas.all();
+        let mut led = replicas.iter().filter(|it| it.published.is_leading());
+        led.find_map(|replica| {
+            let members = replica.published.snapshot().membership;
+            let found = (members.zones).span(members.voters.intersection(&live).copied());
+            let (commit, group) = (members.zones.commit, replica.group.get());
+            let text = format!(
+                "writes wait: a commit must span {commit} zones; reachable: {found} (group {group})"
+            );
+            (commit > 1 && found < usize::from(commit)).then(|| text.into())
+        })
     }
 
     /// The slots of the groups that this node leads, as far as it knows.

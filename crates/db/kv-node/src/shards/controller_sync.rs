@@ -18,7 +18,7 @@ use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
 use crate::shards::controller::{take_part, tidy};
 use crate::shards::leaders::Succession;
-use crate::shards::rules::adopt_rules;
+use crate::shards::rules::{adopt_rules, adopt_rules_to_serve};
 
 /// How long the home group's leader must have been stable. A node that shuts down transfers its
 /// groups one by one.
@@ -42,12 +42,17 @@ pub(super) async fn sync_controller(home: ReplicaHandle) {
     let mut members = home.replica.published.watch_members();
     let mut succession = Succession::default();
     loop {
-        let next = if role.borrow_and_update().serves {
+        let present = *role.borrow_and_update();
+        let next = if present.serves {
             let next = step(&controller, &home, &mut succession).await;
             next.unwrap_or_else(|error| {
                 tracing::debug!("{CONTROLLER}: {}", describe(&error));
                 Next::Later
             })
+        } else if present.leader == Some(home.node().identity.node) {
+            succession = Succession::default();
+            adopt_rules_to_serve(&controller, &home).await;
+            Next::Later
         } else {
             succession = Succession::default();
             Next::Nothing

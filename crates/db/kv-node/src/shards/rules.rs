@@ -5,6 +5,7 @@ use shard_core::CONTROLLER;
 use stdx::NodeId;
 
 use super::ShardError;
+use crate::error::describe;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 
@@ -38,15 +39,20 @@ pub(super) async fn adopt_rules(
     Ok(true)
 }
 
+/// Runs the next step for a leader that has committed nothing yet. It never will if the group's rule
+/// still demands a lost zone.
+pub(super) async fn adopt_rules_to_serve(handle: &ReplicaHandle, home: &ReplicaHandle) {
+    if let Err(error) = Box::pin(adopt_rules(handle, home)).await {
+        tracing::debug!("{}: {}", handle.replica.group, describe(&error));
+    }
+}
+
 /// The next change that aligns a group on these nodes with the cluster's settings.
 fn next_change(
     cluster: &Membership,
     group: &Membership,
     nodes: &[NodeId],
 ) -> Option<MembershipChange> {
-    if group.lease != cluster.lease {
-        return Some(MembershipChange::Lease(cluster.lease));
-    }
     let (theirs, ours) = (&cluster.zones, &group.zones);
     // A commit can't span more zones than the group is in, now or soon.
     let reach = theirs
@@ -56,7 +62,9 @@ fn next_change(
     let mut homes = theirs.homes.iter();
     let moved = homes.find(|(id, zone)| group.contains(**id) && ours.home(**id) != Some(zone));
     let change = match moved {
+        // First, because nothing else may be able to commit.
         _ if commit.max(1) < ours.commit => ZoneChange::Commit(commit),
+        _ if group.lease != cluster.lease => return Some(MembershipChange::Lease(cluster.lease)),
         Some((id, zone)) => ZoneChange::Home {
             id: *id,
             zone: zone.clone(),

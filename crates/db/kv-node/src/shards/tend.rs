@@ -17,7 +17,7 @@ use super::load::spread_by_load;
 use super::members::change_members;
 use super::parts::end_abandoned;
 use super::restore::Sealed;
-use super::rules::adopt_rules;
+use super::rules::{adopt_rules, adopt_rules_to_serve};
 use crate::error::describe;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
@@ -127,6 +127,7 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
         }
         // A quiesced group wakes up before any work can be left unfinished in it.
         let mut looks_again = true;
+        let leads = role.leader == Some(handle.node().identity.node);
         if role.serves {
             // Boxed: these futures would take 16 KiB in the task of every idle replica.
             if let Err(error) = Box::pin(sealed.look(&handle)).await {
@@ -140,6 +141,8 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
                 }
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
             }
+        } else if leads {
+            adopt_rules_to_serve(&handle, &home).await;
         }
         if group == HOME_GROUP {
             handle.node().shards.come_together(&handle.view());
@@ -149,7 +152,7 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
                 tracing::debug!("cannot record this node's RESP address: {error}");
             }
         }
-        let cares = role.serves || group == HOME_GROUP;
+        let cares = role.serves || leads || group == HOME_GROUP;
         tokio::select! {
             _ = leadership.changed() => {}
             _ = news.changed(), if cares => {}

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use kv::config::{Config, Zone};
 use kv::node::{NodeStatus, Role};
+use kv_core::hash_slot;
 use stdx::ByteSize;
 
 use crate::cluster::{TestCluster, n, read, within, write};
 use crate::members::{joining, started};
+use crate::shards::{change, group, set, settled};
 
 fn zone(name: &str) -> Zone {
     name.parse().unwrap()
@@ -137,4 +139,30 @@ async fn a_node_with_a_full_disk_is_not_preferred() {
             statuses.iter().all(|it| it.leader == Some(n(2)))
         })
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_whose_leader_was_in_a_lost_zone_adopt_a_lower_demand() {
+    let mut cluster = at_home_cluster().await;
+    let handle = cluster.handle(n(1));
+    change(&handle, |it| it.join(group(2), vec![n(1), n(2), n(3)])).await;
+    let leader = cluster.handle(cluster.leader().await);
+    let raising = leader.admin().change_zones(Some(vec![zone("b")]), Some(2));
+    within("a change of zones", raising).await.unwrap();
+    // A group adopts the preference after the demand.
+    let leaders = || [0, 1, 2].map(|id| handle.monitor().leader_of(group(id)));
+    let all_in_b = |_: &_| leaders() == [Some(n(3)); 3];
+    cluster.until("leaders in zone b", all_in_b).await;
+    cluster.kill(n(3));
+    let all_in_a = |_: &_| leaders().iter().all(|it| it.is_some_and(|it| it != n(3)));
+    cluster.until("leaders in zone a", all_in_a).await;
+
+    let leader = cluster.handle(leaders()[1].unwrap());
+    within("a lower demand", leader.admin().change_zones(None, Some(1)))
+        .await
+        .unwrap();
+    let slots = settled(&handle).await.held_by(group(2));
+    let mut keys = (0..).map(|number| format!("key-{number}"));
+    let key = keys.find(|key| slots.contains(hash_slot(key.as_bytes())));
+    set(&handle, &key.unwrap(), "value").await;
 }
