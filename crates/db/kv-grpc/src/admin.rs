@@ -118,6 +118,12 @@ impl pb::admin_server::Admin for AdminService {
     ) -> Answer<pb::ChangeZonesResponse> {
         let (metadata, _, body) = request.into_parts();
         within(&metadata, async {
+            // After the loss of a zone, the users cannot be confirmed until the demand is lowered.
+            let present = self.handle.monitor().status().commit_zones;
+            let is_lower = body.commit.is_some_and(|it| it < u32::from(present));
+            if !is_lower || body.preferred.is_some() {
+                super::guard::confirm(&self.handle).await?;
+            }
             allow(&self.handle, ADMINISTRATION)?;
             let zone = |name: String| {
                 let zone = name.parse::<Zone>();

@@ -28,8 +28,12 @@ use super::status::rejected;
 /// authentication.
 const ADMIT: &str = "/kontiki.accounts.v1.Accounts/Admit";
 
-/// Answered on the node's own machine even without a quorum.
-const STATUS: &str = "/kontiki.admin.v1.Admin/Status";
+/// Answered on the node's own machine even without a quorum. A change of zones checks itself whether
+/// it is the one that ends such an outage.
+const IN_AN_OUTAGE: [&str; 2] = [
+    "/kontiki.admin.v1.Admin/Status",
+    "/kontiki.admin.v1.Admin/ChangeZones",
+];
 
 tokio::task_local! {
     static CALLER: Caller;
@@ -90,8 +94,8 @@ where
         if is_open || !permissions.are_in_use() && place == Place::Near {
             return Box::pin(self.inner.call(request));
         }
-        let is_local_status =
-            path == STATUS && (peer.address).is_some_and(|address| is_here(address, peer.local));
+        let may_be_unconfirmed = IN_AN_OUTAGE.contains(&path)
+            && (peer.address).is_some_and(|address| is_here(address, peer.local));
         // Call the service that was polled ready, and leave a clone in its place.
         let next = self.inner.clone();
         let mut inner = core::mem::replace(&mut self.inner, next);
@@ -105,7 +109,7 @@ where
                 identity: peer.identity.as_deref(),
             };
             let (admission, credentials) = (handle.admission(), credentials.as_deref());
-            let caller = match is_local_status {
+            let caller = match may_be_unconfirmed {
                 true => (admission.authenticate_for_status(applicant, credentials)).await,
                 false => admission.authenticate(applicant, credentials).await,
             };
@@ -115,6 +119,15 @@ where
             }
         })
     }
+}
+
+/// Checks that the caller's permissions cannot have been revoked unnoticed.
+pub(super) async fn confirm(handle: &Handle) -> Result<(), Status> {
+    let admission = handle.admission();
+    if admission.permissions().are_in_use() && !admission.users_are_fresh().await {
+        return Err(rejected(of_denied(&Denied::Behind)));
+    }
+    Ok(())
 }
 
 /// Whether the peer has presented a node's certificate. Nodes trust each other.

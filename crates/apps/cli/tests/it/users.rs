@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, run, wait_until};
 use crate::line::read_metrics;
 
 /// The number of users, each with its own password.
@@ -147,4 +147,30 @@ async fn all_clients_are_back_within_ten_seconds_of_their_leaders_death() {
     if env::var_os("KONTIKI_CLIENTS").is_some() {
         assert!(took < Duration::from_secs(10), "{took:?}");
     }
+}
+
+#[test]
+fn a_lost_zone_can_be_given_up_although_users_cannot_be_confirmed() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(directory.path(), 3, &["--zone=a"]);
+    cluster.kill_node(2);
+    cluster.start_node_with(2, &["--zone=b".to_owned()]);
+    let endpoints = cluster.endpoints();
+    let ran = |words: &str| {
+        let words: Vec<_> = words.split(' ').collect();
+        run(&[&words[..], &["--endpoint", &endpoints]].concat())
+    };
+    let succeeds = |words: &str| wait_until(words, || ran(words).status.success());
+    succeeds("cluster zones commit 2");
+    let user = command("ACL SETUSER ann on >secret");
+    wait_until("a user", || user.exec(&mut connect(&cluster, 0)).is_ok());
+    succeeds("member transfer 3");
+    cluster.kill_node(2);
+    wait_until("a leader that cannot commit", || {
+        String::from_utf8_lossy(&ran("status").stdout).contains("writes wait")
+    });
+    let refused = ran("cluster zones prefer a --timeout 2");
+    assert!(!refused.status.success(), "{refused:?}");
+    succeeds("cluster zones commit 1");
+    succeeds("put key value");
 }
