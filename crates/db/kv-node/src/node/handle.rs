@@ -397,6 +397,15 @@ impl ReplicaHandle {
         {
             self.check_majority_without(node)?;
         }
+        // A learner that has died stays caught up for a while, and its vote may be needed at once.
+        if let MembershipChange::Promote(node) = change
+            && self.replica.published.is_leading()
+            && self.replica.published.snapshot().membership.contains(node)
+            && !self.transport.live_nodes().contains(&node)
+        {
+            let reason = format!("{node} is down: start it, so that it can catch up").into();
+            return Err(AdminError::Refused { reason });
+        }
         self.admin(|answer| Admin::Change { change, answer }).await
     }
 

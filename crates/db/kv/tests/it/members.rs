@@ -291,3 +291,22 @@ async fn a_cluster_starts_again_after_all_its_nodes_have_moved() {
     let leader = cluster.handle(cluster.leader().await);
     assert_eq!(read(&leader, "key").await.as_deref(), Some("value"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_that_has_died_is_not_promoted() {
+    let mut cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    within("readiness", handle.monitor().wait_ready()).await;
+    let config = Config {
+        learner: true,
+        ..joining(&cluster, n(2), n(1))
+    };
+    cluster.nodes.insert(n(2), started(config).await);
+    cluster.assert_agreement().await;
+    cluster.kill(n(2));
+    let is_missed = |_: &_| !handle.monitor().live_nodes().contains(&n(2));
+    cluster.until("the loss of the learner", is_missed).await;
+    let refused = within("an answer", handle.admin().promote(n(2))).await;
+    assert!(refused.unwrap_err().to_string().contains("n2 is down"));
+    write(&handle, "key", "value").await;
+}
