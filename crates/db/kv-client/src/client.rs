@@ -544,6 +544,9 @@ impl Client {
             };
         }
         let deadline = Instant::now() + self.timeout;
+        if repeat == Repeat::IfNotExecuted {
+            self.skip_silent_nodes().await;
+        }
         let mut backoff = BACKOFF;
         // Whether an earlier attempt may have been executed, or may yet be.
         let mut open = false;

@@ -2,8 +2,10 @@
 
 use core::time::Duration;
 
+use kv_proto::admin::v1::StatusRequest;
+use kv_proto::admin::v1::admin_client::AdminClient;
 use stdx::Backoff;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 
 use super::channels::Target;
@@ -16,6 +18,24 @@ impl Client {
     pub(super) fn attempt_timeout_after(&self, timeouts: usize) -> Duration {
         let rounds = timeouts / self.channels.count().clamp(1, 2);
         self.attempt_timeout.saturating_mul(1 << rounds.min(16))
+    }
+
+    /// Passes over the nodes that do not answer, if none has answered yet. A request that cannot be
+    /// retried would spend its whole timeout at a frozen node, and so would every new client.
+    pub(super) async fn skip_silent_nodes(&self) {
+        let span = self.attempt_timeout.min(self.timeout / 4);
+        for _ in 1..self.channels.count().min(3) {
+            if self.channels.has_heard() {
+                return;
+            }
+            let target = self.channels.preferred();
+            let mut admin = AdminClient::new(target.channel.clone());
+            // Any outcome but silence leaves the diagnosis to the request itself.
+            if timeout(span, admin.status(StatusRequest {})).await.is_ok() {
+                return;
+            }
+            self.channels.avoid(&target);
+        }
     }
 
     /// A request with the credentials and a timeout.

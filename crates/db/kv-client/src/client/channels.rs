@@ -1,6 +1,6 @@
 //! The connection pool, and leader tracking.
 
-use core::sync::atomic::{AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use core::time::Duration;
 use std::sync::Arc;
 
@@ -67,6 +67,7 @@ pub(super) struct Channels {
     state: Arc<Mutex<State>>,
     /// Counts calls, to spread them over the connections of a node.
     next: Arc<AtomicUsize>,
+    has_heard: Arc<AtomicBool>,
     connections: usize,
     tls: Option<Tls>,
 }
@@ -91,6 +92,7 @@ impl Channels {
                 turn: 0,
             })),
             next: Arc::default(),
+            has_heard: Arc::default(),
             connections,
             tls,
         })
@@ -127,8 +129,14 @@ impl Channels {
         Search::new(self.tls.is_some())
     }
 
+    /// Whether any call has got as far as a response or an error.
+    pub(super) fn has_heard(&self) -> bool {
+        self.has_heard.load(Ordering::Relaxed)
+    }
+
     /// Remembers the leader that a response names. Returns false if it names none, or the same one.
     pub(super) fn learn(&self, metadata: &MetadataMap) -> bool {
+        self.has_heard.store(true, Ordering::Relaxed);
         let Some(leader) = metadata
             .get(LEADER_KEY)
             .and_then(|value| value.to_str().ok())

@@ -57,7 +57,7 @@ impl Client {
         let call = |channel, request| async move {
             AccountsClient::new(channel).list_users(request).await
         };
-        let done = self.attempt_write(request, Repeat::IfNotExecuted, call);
+        let done = self.attempt_write(request, Repeat::Always, call);
         done.await.map(|response| response.users)
     }
 }

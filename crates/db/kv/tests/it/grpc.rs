@@ -356,3 +356,17 @@ async fn a_batch_stops_reading_after_256_mib() {
     assert_eq!(codes.collect::<Vec<_>>(), expected);
     frontends.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_cannot_be_retried_is_not_sent_to_a_frozen_node() {
+    let frontends = Frontends::open().await;
+    // The kernel accepts its connections, and nothing answers.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let addresses = [frozen.local_addr().unwrap(), frontends.grpc].map(|it| it.to_string());
+    let client = Client::new(&Options::new(addresses)).unwrap();
+    assert_eq!(
+        client.transfer_leadership(Some(1)).await,
+        Outcome::Committed(1)
+    );
+    frontends.close().await;
+}
