@@ -207,6 +207,15 @@ impl Pace {
 }
 
 fn of_supply(error: &SupplyError, handle: &Handle) -> Status {
+    let degraded = handle.monitor().health().degraded;
+    if let Some(empty) = degraded.iter().find(|it| !it.is_available && it.slots == 0) {
+        let text = format!(
+            "slots are moving to group {}, which has no quorum: start its nodes, or run \
+             `kontiki shard stay`",
+            empty.group.get()
+        );
+        return failed(Code::Unavailable, text, "NO_SNAPSHOT");
+    }
     match error {
         SupplyError::Execute(error) => status::of_execute(*error, handle),
         other => failed(Code::Unavailable, other.to_string(), "NO_SNAPSHOT"),

@@ -272,7 +272,10 @@ impl ReplicaHandle {
         }
         let known = self.known_shards()?;
         let nodes = known.configuration.groups.get(&group);
-        let nodes: Vec<NodeId> = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
+        let mut nodes: Vec<NodeId> = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
+        // A frozen node accepts the connection, and looks like one that writes a long checkpoint.
+        let live = self.transport.live_nodes();
+        nodes.sort_by_key(|node| !live.contains(node));
         let mut reason = "no node has it".into();
         let own = self.node().identity.node;
         for node in nodes.into_iter().filter(|node| *node != own) {
