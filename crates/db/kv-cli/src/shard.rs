@@ -1,6 +1,6 @@
 //! `kontiki shard`: the assignment of hash slots to groups.
 
-mod progress;
+pub(crate) mod progress;
 mod sizing;
 
 use std::collections::BTreeMap;
@@ -391,7 +391,12 @@ async fn watch(client: &Client, next: &Configuration) -> Result<Configuration> {
     loop {
         let asked = Instant::now();
         let present = committed(client.shards(None).await)?;
-        if present.number > next.number {
+        // New nodes get their share as soon as nothing else moves, so the change is complete.
+        let is_filling = present.number == next.number + 1
+            && present.unsettled == 0
+            && present.newcomers.len() < next.newcomers.len()
+            && present.drained == next.drained;
+        if present.number > next.number && !is_filling {
             display.end();
             bail!(Hint::new(
                 format!(
@@ -402,7 +407,7 @@ async fn watch(client: &Client, next: &Configuration) -> Result<Configuration> {
             ));
         }
         let is_placed = present.groups.iter().all(|group| group.before.is_empty());
-        if present.unsettled == 0 && is_placed {
+        if is_filling || present.unsettled == 0 && is_placed {
             display.end();
             return Ok(present);
         }

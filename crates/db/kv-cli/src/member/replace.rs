@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use cli_base::{note, say};
 use kv::client::shard_change::Change;
-use kv::client::{Client, Configuration, Outcome, StatusResponse};
+use kv::client::{Client, Outcome, StatusResponse};
 use kv::config::is_address;
 use kv_proto::admin::v1::Member;
 use kv_proto::shard::v1 as pb;
@@ -18,6 +18,7 @@ use tonic::Code;
 
 use crate::client::{ClientArgs, committed};
 use crate::error::Hint;
+use crate::shard::progress::Display;
 
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 
@@ -154,9 +155,14 @@ async fn promote(client: &Client, id: u64) -> Result<()> {
 }
 
 async fn wait_for_groups(client: &Client, is_done: impl Fn(&pb::Group) -> bool) -> Result<()> {
-    let are_done = |configuration: Configuration| configuration.groups.iter().all(&is_done);
-    while !are_done(committed(client.shards(None).await)?) {
+    let mut display = Display::new();
+    loop {
+        let configuration = committed(client.shards(None).await)?;
+        if configuration.groups.iter().all(&is_done) {
+            display.end();
+            return Ok(());
+        }
+        display.show(&configuration);
         sleep(POLL_PERIOD).await;
     }
-    Ok(())
 }

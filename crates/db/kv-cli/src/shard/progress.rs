@@ -121,10 +121,10 @@ pub(super) fn moved(configuration: &Configuration) -> Option<String> {
 
 /// Displays the progress of slot and replica migration.
 #[derive(Debug)]
-pub(super) struct Display {
+pub(crate) struct Display {
     place: Place,
-    /// The slots and bytes migrated, and when these counts last changed.
-    moved: ((u64, u64), Instant),
+    /// The slots and bytes migrated, the groups that move, and when these counts last changed.
+    moved: ((u64, u64, u64), Instant),
 }
 
 #[derive(Debug)]
@@ -134,7 +134,7 @@ enum Place {
 }
 
 impl Display {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let place = if std::io::stderr().is_terminal() {
             let style = ProgressStyle::with_template("{bar:40} {percent:>3}% {msg}");
             let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
@@ -145,28 +145,35 @@ impl Display {
                 text: String::new(),
             }
         };
-        let moved = ((0, 0), Instant::now());
+        let moved = ((0, 0, 0), Instant::now());
         Self { place, moved }
     }
 
-    pub(super) fn show(&mut self, configuration: &Configuration) {
+    pub(crate) fn show(&mut self, configuration: &Configuration) {
         let all = Leaving::all(configuration);
         let mut words = Vec::new();
         if all.slots_left > 0 {
             words.push(all.words());
         }
         let groups = configuration.groups.iter();
-        let changing = groups.filter(|group| !group.before.is_empty()).count() as u64;
+        let mut moving = groups.filter(|group| !group.before.is_empty());
+        let changing = moving.clone().count() as u64;
         if changing > 0 {
             words.push(format!("{} to other nodes", counted(changing, "group")));
         }
-        if self.moved.0 != (all.slots, all.bytes) {
-            self.moved = ((all.slots, all.bytes), Instant::now());
+        if self.moved.0 != (all.slots, all.bytes, changing) {
+            self.moved = ((all.slots, all.bytes, changing), Instant::now());
         } else if all.slots_left > 0 && self.moved.1.elapsed() >= STALLED {
             words.push(
                 "stalled: see `kontiki status`; `kontiki shard stay` cancels the migration"
                     .to_owned(),
             );
+        } else if let Some(group) = moving.next().filter(|_| self.moved.1.elapsed() >= STALLED) {
+            let (id, nodes) = (group.id, super::list(&group.nodes));
+            words.push(format!(
+                "waiting for group {id} on the nodes {nodes}: if `kontiki status` shows one as \
+                 down, start it or choose others with `kontiki shard place`"
+            ));
         }
         let words = words.join("; ");
         match &mut self.place {
@@ -189,7 +196,7 @@ impl Display {
         }
     }
 
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         if let Place::Bar(bar) = &self.place {
             bar.finish_and_clear();
         }
