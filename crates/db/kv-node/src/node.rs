@@ -20,6 +20,7 @@ pub(crate) mod inheritance;
 mod join;
 mod leaving;
 mod left;
+mod links_thread;
 mod listings;
 pub mod locks;
 mod log_keep;

@@ -32,6 +32,7 @@ use crate::node::handle::ReplicaHandle;
 use crate::node::hosting::assemble;
 use crate::node::inbox::{Inbox, Limits};
 use crate::node::join::{JOIN_PAUSE, ask_in_turn};
+use crate::node::links_thread;
 use crate::node::log_writer::{LogQueue, LogWriter, Room};
 use crate::node::peer_endpoint::PeerEndpoint;
 use crate::node::recovery::{Recovery, recover};
@@ -350,6 +351,13 @@ impl Assembly {
             replica: Arc::clone(&replica),
             transport: OnceLock::new(),
         });
+        let no_threads = |source| StartError::Io {
+            action: "start the threads for",
+            path: node.config.data_dir.clone(),
+            source,
+        };
+        let (closed, is_closed) = watch::channel(false);
+        let links_runtime = links_thread::start(&node, is_closed).map_err(no_threads)?;
         let parts = transport::Parts {
             identity,
             tls: node.config.tls.clone(),
@@ -359,6 +367,8 @@ impl Assembly {
             configured: node.config.cluster.peers(),
             stores,
             owner: Arc::<PeerEndpoint>::clone(&endpoint),
+            links_runtime,
+            closed,
         };
         let transport = Transport::new(parts, runtime::Handle::current());
         let handle = ReplicaHandle {
@@ -367,12 +377,7 @@ impl Assembly {
         };
         endpoint.transport.get_or_init(|| transport.downgrade());
         let (peers, links) = mpsc::channel(1);
-        let runner =
-            start_threads(&handle, log, groups, data, links).map_err(|source| StartError::Io {
-                action: "start the threads for",
-                path: node.config.data_dir.clone(),
-                source,
-            })?;
+        let runner = start_threads(&handle, log, groups, data, links).map_err(no_threads)?;
         let (grpc_sender, grpc) = mpsc::channel(GRPC_BACKLOG);
         spawn_tasks(&runner, &handle, listener, peers, grpc_sender, found);
         Ok((handle, runner, grpc))

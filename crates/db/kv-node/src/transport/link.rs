@@ -80,7 +80,7 @@ impl Link {
             forwards: Mutex::default(),
         });
         let mut dialler = Dialler::new(transport.clone(), Arc::clone(&link));
-        transport.spawn(async move {
+        transport.spawn_link(async move {
             let dial = async {
                 loop {
                     dialler.connect_once().await;
@@ -92,7 +92,6 @@ impl Link {
                 // Nothing is ever sent: the other end is dropped.
                 _ = stopped => {}
             }
-            dialler.link.disconnected();
         });
         WantedLink { link, _stop: stop }
     }
@@ -281,6 +280,12 @@ impl Dialler {
             tracing::warn!("{peer} at {address} is unreachable: {trouble}; trying again");
             self.told = Some(trouble);
         }
+    }
+}
+
+impl Drop for Dialler {
+    fn drop(&mut self) {
+        self.link.disconnected();
     }
 }
 

@@ -103,6 +103,8 @@ struct Inner {
     closed: watch::Sender<bool>,
     owner: Arc<dyn Owner>,
     runtime: runtime::Handle,
+    /// The runtime of the links thread. The main one stalls while its tasks wait for an engine.
+    links_runtime: runtime::Handle,
 }
 
 impl core::fmt::Debug for Inner {
@@ -144,6 +146,9 @@ pub(crate) struct Parts {
     pub(crate) configured: BTreeMap<NodeId, String>,
     pub(crate) stores: Stores,
     pub(crate) owner: Arc<dyn Owner>,
+    pub(crate) links_runtime: runtime::Handle,
+    /// Set when the transport is closed.
+    pub(crate) closed: watch::Sender<bool>,
 }
 
 impl Transport {
@@ -158,6 +163,8 @@ impl Transport {
             configured,
             stores,
             owner,
+            links_runtime,
+            closed,
         } = parts;
         authorize_book(tls.as_ref(), &book, identity.node);
         Self {
@@ -172,9 +179,10 @@ impl Transport {
                 witnesses: Mutex::default(),
                 heard: Mutex::default(),
                 links: RwLock::default(),
-                closed: watch::Sender::new(false),
+                closed,
                 owner,
                 runtime,
+                links_runtime,
             }),
         }
     }
@@ -212,6 +220,11 @@ impl Transport {
             }
         };
         drop(self.inner.runtime.spawn(task));
+    }
+
+    /// Runs a task on the links thread, which ends when the transport is closed.
+    pub(super) fn spawn_link(&self, task: impl Future<Output = ()> + Send + 'static) {
+        drop(self.inner.links_runtime.spawn(task));
     }
 
     /// Returns once the transport is closed.
@@ -471,7 +484,7 @@ impl Transport {
     ) -> Result<(), FrameError> {
         let transport = self.clone();
         let task = async move { transport.take_book(from, &mut body) };
-        let taken = self.inner.runtime.spawn(task).await;
+        let taken = self.inner.links_runtime.spawn(task).await;
         taken.unwrap_or(Err(FrameError::Closed))
     }
 

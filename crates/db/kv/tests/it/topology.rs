@@ -34,6 +34,7 @@ use kv::shards::Order;
 use kv_core::{Batch, Command, Compare, SlotSet, Transaction, hash_slot};
 use kv_proto::kv::v1::operation::Operation;
 use stdx::Prng;
+use tokio::runtime::Builder;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -43,7 +44,7 @@ use self::generator::{Generator, KEYS};
 use self::grpc_checker::{LOCK_HOUR_MS, LockCall, acquire};
 use self::limits::{HUGE, LARGE, Limit, MEDIUM, SMALL};
 use self::model::Model;
-use crate::cluster::{TestCluster, n};
+use crate::cluster::{TestCluster, n, read, write};
 use crate::shards::{change, group};
 
 /// Steps between two comparisons of the whole state.
@@ -276,4 +277,27 @@ async fn limits_match_the_model_on_three_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_match_the_model_on_three_groups() {
     assert_limits(SHARDED, Transport::Plain, &[&SMALL, &MEDIUM]).await;
+}
+
+/// The threads of the runtime that started a node may all wait for a long command.
+#[test]
+fn encrypted_links_work_while_the_main_runtime_is_blocked() {
+    let runtime = || Builder::new_current_thread().enable_all().build().unwrap();
+    let main = runtime();
+    let deployment = main.block_on(Deployment::start(Shape::ThreeNodes, Transport::Tls));
+    // The leader is linked to both followers, and they to it.
+    main.block_on(async {
+        for node in 1..=3 {
+            write(&deployment.cluster.handle(n(node)), "key", "before").await;
+        }
+    });
+    runtime().block_on(async {
+        for node in 1..=3 {
+            let handle = deployment.cluster.handle(n(node));
+            write(&handle, "key", &node.to_string()).await;
+        }
+        let handle = deployment.cluster.handle(deployment.cluster.leader().await);
+        assert_eq!(read(&handle, "key").await.as_deref(), Some("3"));
+    });
+    main.block_on(async { drop(deployment) });
 }
