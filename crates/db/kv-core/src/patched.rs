@@ -1,4 +1,4 @@
-//! The values of large strings after `SETBIT` and `SETRANGE`, as deltas.
+//! The values of large strings after `APPEND`, `SETBIT` and `SETRANGE`, as deltas.
 //!
 //! A watch gets the whole value after every write, but copying it would make a write of one bit
 //! cost as much as the string is long. So a recording keeps one copy of the string and a chain of

@@ -351,24 +351,29 @@ impl<T: Table> Execution<'_, T> {
         returning: AppendReturning,
     ) -> Result<Reply, T::Error> {
         let key = self.table.key(key);
-        let (meta, mut bytes) = match self.table.get(key)?.map(string) {
+        let (meta, old) = match self.table.get(key)?.map(string) {
             Some(Err(error)) => return Ok(Reply::Error(error)),
-            Some(Ok(record)) => (Some(record.meta), joined(record.value, value)),
-            None => (None, Some(value.to_vec())),
+            Some(Ok(record)) => (Some(record.meta), record.value),
+            None => (None, &[][..]),
         };
-        let Some(bytes) = bytes.take() else {
+        let patch = Patch {
+            length: old.len() + value.len(),
+            parts: &[(old.len(), value)],
+        };
+        if meta.is_some() && patch.length > VALUE_BYTES_MAX {
             return Ok(Reply::Error(ReplyError::TooLarge));
+        }
+        let reply = match returning {
+            AppendReturning::NewLength => integer(patch.length),
+            AppendReturning::OldLength => integer(old.len()),
+            AppendReturning::OldValue => Reply::Value(meta.and_then(|_| copy_if(self.wanted, old))),
         };
-        self.store(key, meta, NewDeadline::Same, &bytes)?;
+        match meta {
+            Some(meta) => self.patch(key, meta, patch)?,
+            None => drop(self.store(key, None, NewDeadline::Same, value)?),
+        }
         self.notify(b'$', "append", key);
-        let old_length = bytes.len() - value.len();
-        Ok(match returning {
-            AppendReturning::NewLength => integer(bytes.len()),
-            AppendReturning::OldLength => integer(old_length),
-            AppendReturning::OldValue => {
-                Reply::Value(meta.and_then(|_| copy_if(self.wanted, &bytes[..old_length])))
-            }
-        })
+        Ok(reply)
     }
 
     fn set_range(&mut self, key: &[u8], offset: u64, value: &[u8]) -> Result<Reply, T::Error> {
@@ -436,10 +441,6 @@ impl<T: Table> Execution<'_, T> {
         self.notify(b'$', "incrbyfloat", key);
         Ok(Reply::Float(Bytes::from(text)))
     }
-}
-
-fn joined(front: &[u8], back: &[u8]) -> Option<Vec<u8>> {
-    (front.len() + back.len() <= VALUE_BYTES_MAX).then(|| [front, back].concat())
 }
 
 #[cfg(test)]

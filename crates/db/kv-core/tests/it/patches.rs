@@ -1,6 +1,7 @@
 //! The history of large strings that are changed in place, against copies of their values.
 
 use bytes::BytesMut;
+use kv_core::command::AppendReturning;
 use kv_core::{Change, Command, History, Recorded, Recording, Table, begin_payload};
 use stdx::{ByteSize, LogIndex, Prng};
 
@@ -53,6 +54,26 @@ impl Watched {
     }
 }
 
+const fn append<'a>(key: &'a [u8], value: &'a [u8]) -> Command<'a> {
+    Command::Append {
+        key,
+        value,
+        returning: AppendReturning::NewLength,
+    }
+}
+
+#[test]
+fn an_append_retains_little_however_long_the_string_is() {
+    let mut watched = Watched::new(ByteSize::mib(64));
+    watched.apply(&[(b"log", append(b"log", &vec![b'x'; 250_000]))], false);
+    for _ in 0..500 {
+        watched.apply(&[(b"log", append(b"log", b"line"))], false);
+    }
+    assert!(watched.history.bytes() < 3 * 250_000);
+    let last = watched.values_since(LogIndex::new(501));
+    assert!(last == [[vec![b'x'; 250_000], b"line".repeat(500)].concat()]);
+}
+
 #[test]
 fn a_watch_gets_every_value_from_any_retained_revision() {
     let (mut prng, mut watched) = (Prng::from_seed(7), Watched::new(ByteSize::kib(60)));
@@ -74,6 +95,7 @@ fn a_watch_gets_every_value_from_any_retained_revision() {
                 0 => Command::Put(kv_core::Put::new(key, &[7; 5_000])),
                 1 => Command::Delete { keys: vec![key] },
                 2..12 => Command::SetRange { key, offset, value },
+                12..20 => append(key, value),
                 _ => call(line),
             };
             (key, command)
