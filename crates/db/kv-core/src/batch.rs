@@ -47,6 +47,8 @@ pub enum Rules {
     Versions = 2,
     /// An entry removes a bounded number of expired records: see [`crate::machine::Sweep`].
     BoundedExpiry = 3,
+    /// An entry creates at most [`crate::limits::CREATED_BYTES_MAX`] beyond its own size.
+    BoundedGrowth = 4,
 }
 
 impl Rules {
@@ -60,6 +62,7 @@ impl Rules {
             1 => Some(Self::First),
             2 => Some(Self::Versions),
             3 => Some(Self::BoundedExpiry),
+            4 => Some(Self::BoundedGrowth),
             _ => None,
         }
     }

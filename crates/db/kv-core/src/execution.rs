@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::allowance::Allowance;
 use crate::effects::Effect;
 use crate::lock::Locks;
 use crate::opcode::{Found, Records};
@@ -21,6 +22,7 @@ pub(crate) struct Execution<'t, T> {
     pub(crate) time: ClusterTime,
     pub(crate) versions: &'t mut Option<Versions>,
     pub(crate) locks: &'t mut Arc<Locks>,
+    pub(crate) allowance: &'t mut Allowance,
     pub(crate) wanted: bool,
 }
 
@@ -185,6 +187,10 @@ impl<T: Table> Records for Execution<'_, T> {
 
     fn id_salt(&self, key: &[u8]) -> u64 {
         self.next_version(self.table.key(key), None) ^ self.table.id_salt()
+    }
+
+    fn allowance(&self) -> usize {
+        self.allowance.bytes()
     }
 }
 

@@ -40,6 +40,7 @@
 //! * Parsing client protocols: frontends build commands, check lengths, and reject the deadlines
 //!   that Redis rejects.
 
+mod allowance;
 pub mod batch;
 mod changes;
 pub mod codec;

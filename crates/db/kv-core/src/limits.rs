@@ -41,6 +41,10 @@ pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
 /// step, during which the group serves nothing else.
 pub const COPY_BYTES_MAX: usize = 128 << 20;
 
+/// The most bytes that the commands of one log entry create by padding strings, copying values and
+/// storing computed collections.
+pub const CREATED_BYTES_MAX: usize = 1 << 30;
+
 /// The largest reply of a collection command, counting nine bytes for each element besides its text.
 pub const OUTPUT_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 

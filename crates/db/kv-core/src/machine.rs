@@ -25,6 +25,7 @@ use bytes::{BufMut, BytesMut};
 pub use self::expiry::{EXPIRE_CHUNK, SWEEP_RECORDS_MIN, Sweep};
 use self::restore::Restoring;
 use self::shards::Shards;
+use crate::allowance::Allowance;
 use crate::batch::{Rules, take_payload_header};
 use crate::collections::{is_reserved, run_length};
 use crate::command::Command;
@@ -76,6 +77,7 @@ pub struct StateMachine {
     restoring: Option<Box<Restoring>>,
     /// `None` in a group that has always had all slots. Shared with checkpoints, like the locks.
     shards: Option<Arc<Shards>>,
+    allowance: Allowance,
 }
 
 impl StateMachine {
@@ -207,6 +209,7 @@ impl StateMachine {
             locks: Arc::new(locks),
             restoring,
             shards,
+            allowance: Allowance::default(),
         })
     }
 
@@ -265,6 +268,7 @@ impl StateMachine {
         let mut commands = payload;
         let header = take_payload_header(&mut commands).map_err(ApplyError::Decode)?;
         self.time.advance(header.stamp);
+        self.allowance = Allowance::of(header.rules);
         if header.rules >= Rules::Versions && self.versions.is_none() {
             let peak = table.version_max().map_err(ApplyError::Table)?;
             self.versions = Some(Versions::since(peak));
@@ -377,6 +381,7 @@ impl StateMachine {
             time: self.time,
             versions: &mut self.versions,
             locks: &mut self.locks,
+            allowance: &mut self.allowance,
             wanted,
         }
         .run(command)
@@ -405,6 +410,7 @@ impl StateMachine {
             time: self.time,
             versions: &mut self.versions,
             locks: &mut self.locks,
+            allowance: &mut self.allowance,
             wanted: replies.is_some(),
         };
         let mut count = 0;

@@ -159,6 +159,11 @@ pub trait Records {
     fn id_salt(&self, _key: &[u8]) -> u64 {
         0
     }
+
+    /// The bytes that a write may still create: see [`crate::limits::CREATED_BYTES_MAX`].
+    fn allowance(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// A fetched record can stand in for storage in a read of that one key.

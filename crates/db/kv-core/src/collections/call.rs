@@ -284,4 +284,8 @@ impl<R: Records + ?Sized> Records for Erased<'_, R> {
     fn id_salt(&self, key: &[u8]) -> u64 {
         self.records.id_salt(key)
     }
+
+    fn allowance(&self) -> usize {
+        self.records.allowance()
+    }
 }

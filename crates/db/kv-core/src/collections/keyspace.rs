@@ -81,6 +81,8 @@ pub struct Keyspace<'k> {
     /// The number of events before the current command of a run.
     run_events: usize,
     patch: Option<Box<StringPatch>>,
+    /// The command copies or computes a collection, so its pages count against the allowance.
+    is_copying: bool,
     /// The database of the keys that the command names, unless they are qualified.
     pub(super) database: u8,
     seed: u64,
@@ -100,6 +102,8 @@ struct Entry {
     /// The record before the command.
     stored: Option<Meta>,
     stored_alarm_ms: u64,
+    /// The length of the stored value, if it is a string.
+    stored_length: usize,
     value: Value,
     expires_ms: u64,
     is_dirty: bool,
@@ -109,6 +113,7 @@ struct Entry {
 struct StringPatch {
     key: Key,
     stored: Meta,
+    stored_length: usize,
     length: usize,
     bytes: BTreeMap<usize, u8>,
 }
@@ -118,6 +123,15 @@ enum Value {
     Absent,
     String(Vec<u8>),
     Collection(Head),
+}
+
+impl Value {
+    const fn string_length(&self) -> usize {
+        match self {
+            Self::String(value) => value.len(),
+            Self::Absent | Self::Collection(_) => 0,
+        }
+    }
 }
 
 impl core::fmt::Debug for Keyspace<'_> {
@@ -138,6 +152,7 @@ impl<'k> Keyspace<'k> {
             run_writes: Vec::new(),
             run_events: 0,
             patch: None,
+            is_copying: false,
             database: 0,
             seed: 0,
             prng: None,
@@ -192,12 +207,14 @@ impl<'k> Keyspace<'k> {
     pub fn open_or_create(&mut self, key: &[u8], kind: Kind) -> Result<Collection, Failure> {
         match self.open(key, kind)? {
             Some(collection) => Ok(collection),
-            None => self.create(key, kind),
+            None => (self.replace(key, Value::Collection(Head::new(kind)))).map(Collection),
         }
     }
 
-    /// Replaces whatever the key holds by an empty collection without a deadline.
+    /// Replaces whatever the key holds by an empty collection without a deadline, for a result that
+    /// is computed from other keys.
     pub fn create(&mut self, key: &[u8], kind: Kind) -> Result<Collection, Failure> {
+        self.is_copying = true;
         let at = self.replace(key, Value::Collection(Head::new(kind)))?;
         Ok(Collection(at))
     }
@@ -217,6 +234,7 @@ impl<'k> Keyspace<'k> {
         let Entry { expires_ms, .. } = self.entries[from];
         let mut value = self.entries[from].value.clone();
         if let Value::Collection(head) = &mut value {
+            self.is_copying = true;
             self.pages
                 .duplicate(head, &qualify(self.database, target))?;
         }
@@ -317,12 +335,13 @@ impl<'k> Keyspace<'k> {
     ) -> Done {
         let qualified = qualify(self.database, key);
         if self.position(&qualified).is_none()
-            && let Some((stored, _)) = self.pages.user_record(&qualified)?
+            && let Some((stored, value)) = self.pages.user_record(&qualified)?
             && stored.kind == Kind::String
         {
             self.patch = Some(Box::new(StringPatch {
                 key: qualified,
                 stored,
+                stored_length: value.len(),
                 length,
                 bytes,
             }));
@@ -534,6 +553,7 @@ impl<'k> Keyspace<'k> {
                 Value::Collection(head) => head.alarm_ms,
                 _ => 0,
             },
+            stored_length: value.string_length(),
             value,
             expires_ms: stored.map_or(0, |meta| meta.expires_ms),
             is_dirty: false,

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use stdx::Prng;
 
 use super::{Direction, Done, Failure, Keyspace, Map, is_reserved, transact};
+use crate::allowance::Allowance;
 use crate::execution::Execution;
 use crate::shards::{Shift, ShiftStep};
 use crate::versions::Versions;
@@ -48,6 +49,7 @@ impl Replica {
             time: self.machine.time(),
             versions: &mut self.versions,
             locks: &mut Arc::default(),
+            allowance: &mut Allowance::default(),
             wanted: true,
         };
         let Ok(writes) = transact(&mut execution, &mut work);

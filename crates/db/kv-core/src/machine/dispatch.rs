@@ -19,6 +19,7 @@ impl<T: Table> Execution<'_, T> {
             time: self.time,
             versions: &mut *self.versions,
             locks: &mut *self.locks,
+            allowance: &mut *self.allowance,
             wanted,
         }
         .run(command)

@@ -192,6 +192,7 @@ impl StateMachine {
             time: self.time,
             versions: &mut self.versions,
             locks: &mut self.locks,
+            allowance: &mut self.allowance,
             wanted: false,
         };
         if execution.before_expiry(key, &is_settled)? {

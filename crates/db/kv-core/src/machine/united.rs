@@ -90,8 +90,7 @@ impl StateMachine {
             versions: Some(versions),
             system: home.system.portable(),
             locks: Arc::clone(&home.locks),
-            restoring: None,
-            shards: None,
+            ..Self::default()
         };
         Some((united, counted))
     }

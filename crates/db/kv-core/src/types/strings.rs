@@ -2,6 +2,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::allowance::EXCEEDED;
+use crate::collections::refusal;
 use crate::command::{AppendReturning, Command, Put, Returning};
 use crate::execution::{Execution, NewDeadline, copy_if, integer, refuse, string};
 use crate::extended::Extended;
@@ -398,6 +400,11 @@ impl<T: Table> Execution<'_, T> {
             length: end.max(old.len()),
             parts: &[(end - value.len(), value)],
         };
+        let padding = (end - value.len()).saturating_sub(old.len());
+        if padding > self.allowance.bytes() {
+            return Ok(refusal(EXCEEDED));
+        }
+        self.allowance.spend(padding);
         match meta {
             Some(meta) => self.patch(key, meta, patch)?,
             None => drop(self.store(key, None, NewDeadline::Same, &patch.applied_to(&[]))?),

@@ -137,7 +137,12 @@ fn a_batch_adds_nothing_if_none_of_its_commands_does() {
 
 #[test]
 fn a_payload_header_is_read_as_it_was_written() {
-    for rules in [Rules::First, Rules::Versions, Rules::BoundedExpiry] {
+    for rules in [
+        Rules::First,
+        Rules::Versions,
+        Rules::BoundedExpiry,
+        Rules::BoundedGrowth,
+    ] {
         for calendar_ahead_ms in [None, Some(-1), Some(0)] {
             let now_ms = 1 << 40;
             let stamp = Stamp {

@@ -22,6 +22,8 @@ pub enum Feature {
     ParallelCommit,
     /// Entries that remove a bounded number of expired keys, and postponing expiry for a script.
     BoundedExpiry,
+    /// Entries that create a bounded amount of data.
+    BoundedGrowth,
 }
 
 impl Feature {
@@ -29,7 +31,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::BoundedExpiry.level();
+    pub const LEVEL_MAX: u32 = Self::BoundedGrowth.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -41,6 +43,7 @@ impl Feature {
             Self::CommitClocks | Self::Redis8Commands | Self::ReadLeases => 5,
             Self::ParallelCommit => 6,
             Self::BoundedExpiry => 7,
+            Self::BoundedGrowth => 8,
         }
     }
 }

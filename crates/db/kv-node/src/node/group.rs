@@ -113,9 +113,13 @@ impl Host for Shell {
     }
 
     fn rules(&self) -> Rules {
-        match (self.replica.node.features).has_enabled(Feature::BoundedExpiry) {
-            true => Rules::BoundedExpiry,
-            false => Rules::LATEST,
+        let features = &self.replica.node.features;
+        if features.has_enabled(Feature::BoundedGrowth) {
+            Rules::BoundedGrowth
+        } else if features.has_enabled(Feature::BoundedExpiry) {
+            Rules::BoundedExpiry
+        } else {
+            Rules::LATEST
         }
     }
 

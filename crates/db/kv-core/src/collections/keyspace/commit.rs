@@ -3,6 +3,7 @@
 use smallvec::SmallVec;
 
 use super::{Event, Key, Keyspace, StringPatch, Value};
+use crate::allowance::EXCEEDED;
 use crate::changes::Change;
 use crate::collections::buffer::Buffer;
 use crate::collections::failure::Failure;
@@ -21,6 +22,7 @@ pub(crate) struct Writes {
     /// See [`Keyspace::continue_run`].
     run_writes: Vec<usize>,
     events: SmallVec<[Event; 1]>,
+    created_bytes: usize,
 }
 
 struct KeyWrite {
@@ -35,6 +37,10 @@ struct KeyWrite {
 
 impl<'k> Keyspace<'k> {
     pub(crate) fn commit(mut self) -> Result<Writes, Failure> {
+        let created_bytes = self.created_bytes();
+        if created_bytes > 0 && created_bytes > self.pages.records.allowance() {
+            return Err(EXCEEDED);
+        }
         let (mut keys, is_run) = (SmallVec::new(), !self.run_writes.is_empty());
         for entry in self.entries.iter_mut().filter(|it| it.is_dirty || is_run) {
             let (record, alarm_ms) = match &mut entry.value {
@@ -63,7 +69,22 @@ impl<'k> Keyspace<'k> {
             patch: self.patch,
             run_writes: self.run_writes,
             events: self.events,
+            created_bytes,
         })
+    }
+
+    /// What the command adds to the total length of strings, and the pages that it has copied.
+    fn created_bytes(&self) -> usize {
+        let strings = self.entries.iter();
+        let strings = strings.map(|it| (it.stored_length, it.value.string_length()));
+        let lengths = strings.chain(self.patch.iter().map(|it| (it.stored_length, it.length)));
+        let (old, new) = lengths.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        let mut bytes = usize::saturating_sub(new, old);
+        if self.is_copying {
+            let nodes = self.pages.buffer.dirty().filter_map(|it| it.node.as_ref());
+            bytes += nodes.map(|node| node.view().0.len()).sum::<usize>();
+        }
+        bytes
     }
 
     /// Ends a command of a run, so that another can follow before the commit. Returns false if it
@@ -105,6 +126,7 @@ impl Writes {
         mut self,
         execution: &mut Execution<'_, T>,
     ) -> Result<(), T::Error> {
+        execution.allowance.spend(self.created_bytes);
         let table = &mut *execution.table;
         for frame in self.pages.dirty() {
             let key = page_key(&frame.id, frame.page);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use stdx::Prng;
 
+use crate::allowance::Allowance;
 use crate::collections::{Done, Keyspace, Map, is_reserved, transact};
 use crate::execution::Execution;
 use crate::opcode::{Found, Records};
@@ -17,6 +18,7 @@ fn on_map(table: &mut MapTable, mut work: impl FnMut(&mut Keyspace<'_>, Map) -> 
         time: ClusterTime::default(),
         versions: &mut None,
         locks: &mut Arc::default(),
+        allowance: &mut Allowance::default(),
         wanted: true,
     };
     let Ok(writes) = transact(&mut execution, &mut |keyspace| {

@@ -244,6 +244,7 @@ impl StateMachine {
             time: self.time,
             versions: &mut self.versions,
             locks: &mut self.locks,
+            allowance: &mut self.allowance,
             wanted: true,
         }
     }
