@@ -4,11 +4,14 @@
 //! The requester sends its hello and its request in one item. The replies are the chunks of
 //! `shards::supply`; an empty chunk from the requester signals this replica's turn.
 
+use core::time::Duration;
+
 use bytes::{BufMut, Bytes};
 use listen::{ReadHalf, WriteHalf};
 use stdx::{GroupId, NodeId};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 
 use crate::node::handle::ReplicaHandle;
 use crate::shards::supply::{CHUNKS_MAX, Chunk, Source};
@@ -18,12 +21,31 @@ use crate::transport::frame::{
 use crate::transport::peers::Transport;
 use crate::transport::stream::open;
 
+/// A source is given up after this many seconds without heartbeats. A frozen process keeps its
+/// connections, and on them it looks like one that writes a long checkpoint.
+const SILENT_SECONDS_MAX: u32 = 20;
+
 /// Fetches a group's snapshot from a peer, and forwards it through `source`.
 pub(crate) async fn fetch(transport: &Transport, node: NodeId, group: GroupId, source: Source) {
     let chunks = source.chunks.clone();
-    if let Err(error) = ask(transport, node, group, source).await {
+    let failure = tokio::select! {
+        asked = ask(transport, node, group, source) => asked.err().map(|it| format!("{node}: {it}")),
+        () = silence(|| transport.live_nodes().contains(&node)) => {
+            Some(format!("{node} has not responded for {SILENT_SECONDS_MAX} s"))
+        }
+    };
+    if let Some(text) = failure {
         // The requester may be gone.
-        drop(chunks.send(Err(format!("{node}: {error}").into())).await);
+        drop(chunks.send(Err(text.into())).await);
+    }
+}
+
+/// Returns once a peer has stayed silent. It counts checks, so a pause of this node counts as one.
+async fn silence(is_live: impl Fn() -> bool) {
+    let mut seconds = 0;
+    while seconds < SILENT_SECONDS_MAX {
+        sleep(Duration::from_secs(1)).await;
+        seconds = if is_live() { 0 } else { seconds + 1 };
     }
 }
 
@@ -130,5 +152,19 @@ pub(crate) async fn answer_fetch(
                 _ => return Err(FrameError::Malformed { what: "an item after a snapshot request" }),
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_unbroken_silence_ends_a_fetch() {
+        let began = Instant::now();
+        silence(|| [15, 30].contains(&began.elapsed().as_secs())).await;
+        assert_eq!(began.elapsed().as_secs(), 50);
     }
 }
