@@ -400,7 +400,7 @@ async fn watch(client: &Client, next: &Configuration) -> Result<Configuration> {
             display.end();
             bail!(Hint::new(
                 format!(
-                    "another client has made configuration {} meanwhile",
+                    "configuration {} was made meanwhile, by another client or by automatic placement",
                     present.number
                 ),
                 "`kontiki shard query` shows where the slots are"
