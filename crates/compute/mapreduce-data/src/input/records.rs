@@ -31,9 +31,7 @@ pub(super) fn end(bytes: &[u8], delimiter: u8) -> End {
             return End::At(at);
         }
         let before = at.checked_sub(1).map(|before| bytes[before]);
-        let opens = before.is_none_or(|byte| {
-            byte == delimiter || matches!(byte, b',' | b';' | b'\t' | b'|' | b'\n')
-        });
+        let opens = before.is_none_or(|byte| ends_field(byte, delimiter));
         let opened = at;
         at += 1;
         if !opens {
@@ -51,6 +49,11 @@ pub(super) fn end(bytes: &[u8], delimiter: u8) -> End {
             at += 1;
         }
     }
+}
+
+/// A comma may be only the default of a file whose delimiter was not detected.
+const fn ends_field(byte: u8, delimiter: u8) -> bool {
+    byte == delimiter || byte == b'\n' || delimiter == b',' && matches!(byte, b';' | b'\t' | b'|')
 }
 
 /// The offset after the last complete record.
@@ -113,11 +116,11 @@ pub(crate) fn start(bytes: &[u8], delimiter: u8) -> Option<usize> {
 /// side. A quote that only seems to close a field (`12",`) is harmless: what follows it is unquoted
 /// too.
 fn is_within(bytes: &[u8], first: usize, delimiter: u8) -> Option<bool> {
-    let ends_field = |byte: u8| byte == delimiter || b",;\t|\r\n".contains(&byte);
+    let is_boundary = |byte: u8| ends_field(byte, delimiter) || byte == b'\r';
     let mut open = 0;
     for (from, to) in quotes(bytes, first) {
         let after = *bytes.get(to)?;
-        match (ends_field(bytes[from - 1]), ends_field(after)) {
+        match (is_boundary(bytes[from - 1]), is_boundary(after)) {
             _ if is_pairs(from, to) => {}
             (true, false) => return Some(open % 2 == 1),
             (false, true) => return Some(open % 2 == 0),

@@ -225,3 +225,15 @@ fn a_row_of_totals_below_a_table_is_reported() {
         assert_eq!(counter(&world, &job, &input, name), expected, "{table}");
     }
 }
+
+#[test]
+fn a_quote_after_a_comma_is_text_in_a_tab_separated_file() {
+    let world = &mut World::new();
+    let rows = "a\tHe said \"hello,\" and left\nb\tplain\nb\tx;\"y\n";
+    let input = [world.write("a.tsv", format!("k\ttext\n{}", rows.repeat(100)))];
+    for split_bytes in [100, 1 << 20] {
+        world.split_bytes = split_bytes;
+        let job = builtin("groupby", &[("by", "k")]);
+        check(world, &job, &input, "k\tcount\na\t100\nb\t200\n");
+    }
+}
