@@ -20,6 +20,9 @@ mod state;
 use mapper::GroupMapper;
 use state::State;
 
+/// Appended to the name of an aggregate's column if it is taken.
+const SUFFIX: &str = "_agg";
+
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
     let aggregates = parse_aggregates(arguments.value("agg").unwrap_or("count"));
     let reason = "must be a comma-separated list of count, count(COLUMN), sum(COLUMN), \
@@ -144,15 +147,22 @@ impl Job for GroupBy {
             column.map_or(given, |column| &column.name).clone()
         };
         let keys: Vec<String> = keys.iter().zip(&self.by).map(name).collect();
-        let labels = self.aggregates.iter().map(|aggregate| &aggregate.label);
+        let mut labels: Vec<String> = Vec::new();
+        for Aggregate { label, .. } in &self.aggregates {
+            let mut label = label.clone();
+            while keys.contains(&label) || labels.contains(&label) {
+                label.push_str(SUFFIX);
+            }
+            labels.push(label);
+        }
         let header = plan
             .dialect
-            .header(keys.iter().chain(labels).map(String::as_str));
+            .header(keys.iter().chain(&labels).map(String::as_str));
         Ok(Box::new(GroupReducer {
             header: HeaderLine::new(header, context),
             dialect: plan.dialect,
-            aggregates: (self.aggregates.iter())
-                .map(|aggregate| (aggregate.function, plan.dialect.separator(&aggregate.label)))
+            aggregates: (self.aggregates.iter().zip(&labels))
+                .map(|(aggregate, label)| (aggregate.function, plan.dialect.separator(label)))
                 .collect(),
             states: Vec::new(),
             fragment: Vec::new(),

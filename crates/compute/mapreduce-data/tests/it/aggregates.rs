@@ -237,3 +237,12 @@ fn a_quote_after_a_comma_is_text_in_a_tab_separated_file() {
         check(world, &job, &input, "k\tcount\na\t100\nb\t200\n");
     }
 }
+
+#[test]
+fn an_aggregate_does_not_take_the_name_of_a_key() {
+    let world = &mut World::new();
+    let input = [world.write("a.csv", "user,count\nann,7\nbob,7\n")];
+    let job = |output| builtin("groupby", &[("by", "count"), ("output", output)]);
+    check(world, &job("csv"), &input, "count,count_agg\n7,2\n");
+    check(world, &job("jsonl"), &input, r#"{"count":7,"count_agg":2}"#);
+}
