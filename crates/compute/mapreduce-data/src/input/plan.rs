@@ -189,7 +189,7 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
         let is_metadata = METADATA
             .iter()
             .any(|name| !location.contains(name) && path.iter().any(|part| part == *name));
-        if path.is_file() && !is_metadata {
+        if path.is_file() && !is_metadata && !is_hidden(&path, location) {
             add(input, &path, found)?;
         }
     }
@@ -197,6 +197,17 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
         return Err(missing());
     }
     Ok(())
+}
+
+/// As in a shell, a name that starts with a dot is matched only by a pattern that does.
+fn is_hidden(path: &Path, pattern: &str) -> bool {
+    let is_asked_for = |name: &str| {
+        let dotted = pattern.split('/').filter(|part| part.starts_with('.'));
+        let mut dotted = dotted.filter_map(|part| glob::Pattern::new(part).ok());
+        dotted.any(|part| part.matches(name))
+    };
+    let mut names = path.iter().map(|name| name.to_string_lossy());
+    names.any(|name| name.starts_with('.') && !is_asked_for(&name))
 }
 
 #[cfg(feature = "objects")]

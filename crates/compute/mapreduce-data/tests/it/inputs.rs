@@ -220,3 +220,21 @@ fn a_file_that_lost_bytes_since_it_was_planned_is_refused() {
         "{error:?}"
     );
 }
+
+#[test]
+fn a_pattern_matches_a_hidden_name_only_with_a_dot() {
+    let world = World::new();
+    for name in ["g/a.txt", "g/._a.txt", "g/.old/a.txt", "g/d/b.txt"] {
+        world.write(name, "line\n");
+    }
+    for (pattern, count) in [
+        ("g/**/*.txt", 2),
+        ("g/*", 1),
+        ("g/./d/../*.txt", 1),
+        ("g/.old/*", 1),
+        ("g/._*", 1),
+    ] {
+        let splits = world.splits(&[world.path(pattern).display().to_string()]);
+        assert_eq!(splits.len(), count, "{pattern}");
+    }
+}
