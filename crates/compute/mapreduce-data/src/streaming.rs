@@ -46,6 +46,9 @@ const BATCH_BYTES: usize = 64 << 10;
 /// A longer header is not put in the environment. Linux limits one variable to 128 KiB.
 const COLUMNS_BYTES_MAX: usize = 64 << 10;
 
+/// The variable that names a mapper's input file.
+const INPUT_FILE: &str = "mapreduce_map_input_file";
+
 pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
     let words = |command: &Option<String>| command.as_deref().map(command_line::split).transpose();
     let maps = map_tasks(&spec.env)?;
@@ -154,6 +157,9 @@ impl Job for Streaming {
     ) -> Result<Box<dyn Mapper>, TaskError> {
         let mut pipe = self.pipe(&self.map, context);
         pipe.feed = self.input.feed(split)?;
+        if pipe.reused.is_none() {
+            (pipe.env).insert(INPUT_FILE.to_owned(), split.location.clone());
+        }
         let fits = |line: &&Vec<u8>| line.len() <= COLUMNS_BYTES_MAX && !line.contains(&0);
         if let Some(line) = pipe.feed.columns.as_ref().filter(fits) {
             let line = String::from_utf8_lossy(line).into_owned();
@@ -267,8 +273,7 @@ impl Pipe {
 impl Mapper for Pipe {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
         if self.program.is_none() && self.reused.is_none() {
-            let name = "mapreduce_map_input_file".to_owned();
-            self.env.insert(name, record.location.to_owned());
+            (self.env).insert(INPUT_FILE.to_owned(), record.location.to_owned());
         }
         let pairs = &mut Pairs(out, self.keying);
         let Some((decoder, dialect, schema)) = &self.feed.rows else {

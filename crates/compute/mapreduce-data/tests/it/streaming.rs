@@ -224,3 +224,11 @@ fn a_failed_task_leaves_no_program_behind() {
         "the sleeping child was killed with its group"
     );
 }
+
+#[test]
+fn the_mapper_of_an_empty_file_knows_its_name() {
+    let world = World::new();
+    let input = [world.write("empty", "")];
+    let job = streaming("printenv mapreduce_map_input_file", None);
+    assert_eq!(world.lines(&job, &input), input);
+}
