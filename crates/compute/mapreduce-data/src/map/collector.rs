@@ -1,5 +1,6 @@
 //! Takes the pairs that a mapper emits, and turns them into the map task's output.
 
+use core::mem;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,6 +133,11 @@ impl<'a> Collector<'a> {
 
     /// Spills the buffered pairs as a run.
     fn spill(&mut self) -> Result<(), TaskError> {
+        self.rerun()?;
+        self.write_run()
+    }
+
+    fn write_run(&mut self) -> Result<(), TaskError> {
         self.context.cancel.check()?;
         let mut file = self.run_file("spill")?;
         let extents = self.write_memory(&mut file)?;
@@ -164,9 +170,6 @@ impl<'a> Collector<'a> {
             table.clear();
             return Ok(extents);
         }
-        if let Some(reducer) = self.task.job.run_combiner(self.context).map_err(user)? {
-            self.rerun(reducer)?;
-        }
         self.buffer.sort();
         let mut extents = Extents::new(file, self.combiner.as_deref_mut(), self.task.partitions);
         for index in 0..self.buffer.len() {
@@ -179,25 +182,36 @@ impl<'a> Collector<'a> {
     }
 
     /// Sends the buffer through a combiner that works like a reducer.
-    fn rerun(&mut self, reducer: Box<dyn crate::function::Reducer>) -> Result<(), TaskError> {
-        self.buffer.sort();
-        let mut combined = SortBuffer::new(memory(self.task, self.context));
-        let mut take = |key: &[u8], value: &[u8]| {
-            let partition = self.partitioner.partition(key, self.task.partitions);
-            if partition >= self.task.partitions || !combined.push(partition, key, value) {
-                let text = "the combiner emitted more than it received, or keys of no partition";
-                return Err(UserError::new(text));
-            }
-            Ok(())
+    /// Its output may be larger than its input, so some may be spilled.
+    fn rerun(&mut self) -> Result<(), TaskError> {
+        if self.table.as_ref().is_some_and(|table| !table.is_empty()) {
+            return Ok(());
+        }
+        let Some(reducer) = self.task.job.run_combiner(self.context).map_err(user)? else {
+            return Ok(());
         };
-        rerun::run(
-            &self.buffer,
-            reducer,
-            &mut self.counters,
-            self.progress,
-            &mut take,
-        )?;
-        self.buffer = combined;
+        let empty = SortBuffer::new(memory(self.task, self.context));
+        let mut input = mem::replace(&mut self.buffer, empty);
+        input.sort();
+        let (mut counters, progress) = (mem::take(&mut self.counters), self.progress);
+        let mut failure = None;
+        let mut take = |key: &[u8], value: &[u8]| {
+            self.take_combined(key, value).map_err(|error| {
+                failure.get_or_insert(error);
+                UserError::from(Stopped)
+            })
+        };
+        let result = rerun::run(&input, reducer, &mut counters, progress, &mut take);
+        self.counters = counters;
+        failure.map_or(result, Err)
+    }
+
+    fn take_combined(&mut self, key: &[u8], value: &[u8]) -> Result<(), TaskError> {
+        let partition = self.partition(key)?;
+        if !self.buffer.push(partition, key, value) {
+            self.write_run()?;
+            self.buffer.push(partition, key, value);
+        }
         Ok(())
     }
 
@@ -254,12 +268,15 @@ impl<'a> Collector<'a> {
     pub(crate) fn finish(mut self) -> Result<Finished, TaskError> {
         let path = self.task.dir.join(MAP_OUTPUT_FILE);
         let mut file = RunFile::create(&path, self.task.compression, true)?;
+        if self.spills.is_empty() || !self.buffer.is_empty() {
+            self.rerun()?;
+        }
         let extents = if self.spills.is_empty() {
             self.write_memory(&mut file)?
         } else {
             if !self.buffer.is_empty() || self.table.as_ref().is_some_and(|table| !table.is_empty())
             {
-                self.spill()?;
+                self.write_run()?;
             }
             // Free the sort buffer: the runs' blocks need its memory now.
             self.buffer = SortBuffer::new(0);
@@ -268,7 +285,7 @@ impl<'a> Collector<'a> {
             while self.spills.len() > fan_in {
                 self.merge_oldest(fan_in)?;
             }
-            let spills = core::mem::take(&mut self.spills);
+            let spills = mem::take(&mut self.spills);
             let extents = self.merge_into(&mut file, &spills)?;
             remove(&spills)?;
             extents

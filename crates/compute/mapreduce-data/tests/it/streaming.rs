@@ -232,3 +232,19 @@ fn the_mapper_of_an_empty_file_knows_its_name() {
     let job = streaming("printenv mapreduce_map_input_file", None);
     assert_eq!(world.lines(&job, &input), input);
 }
+
+#[test]
+fn a_combiner_may_write_more_than_it_reads() {
+    let mut world = World::new();
+    (world.split_bytes, world.memory_bytes) = (1 << 30, 4 << 20);
+    let (keys, padding) = (|| (0..10_000).map(|n| format!("{n:05}")), "x".repeat(500));
+    let text: Vec<_> = keys().collect();
+    let input = [world.write("keys", text.join("\n"))];
+    let job = FunctionSpec::Streaming(StreamingSpec {
+        map: "cat".to_owned(),
+        combine: Some(format!("sed s/$/{padding}/")),
+        ..StreamingSpec::default()
+    });
+    let expected = keys().map(|key| format!("{key}\t{padding}"));
+    assert!(world.lines(&job, &input).into_iter().eq(expected));
+}
