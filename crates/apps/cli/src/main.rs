@@ -71,6 +71,7 @@ fn main() -> ExitCode {
 }
 
 fn mr(args: mapreduce::cli::MrArgs, log: &LogArgs) -> Result<ExitCode> {
+    cli_base::process::allow_many_files();
     let json = log.log_json.then_some("--log-json");
     let program = mapreduce::cli::Program {
         prefix: json.into_iter().chain(["mr"]).map(str::to_owned).collect(),

@@ -33,8 +33,8 @@ pub(crate) fn run(
     let mut fetcher = Fetcher::new(task, progress, cancel);
     fetcher.fetch_all(source)?;
     let mut consumed = Vec::new();
-    let parts = fetcher.reduce_to(fan_in(task.memory_bytes / 4), &mut consumed)?;
-    let (parts, cursors): (Vec<Part>, Vec<_>) = parts.into_iter().map(Part::open).unzip();
+    let mut parts = fetcher.reduce_to(fan_in(task.memory_bytes / 4), &mut consumed)?;
+    let cursors = parts.iter_mut().map(Part::open).collect::<Result<_, _>>()?;
     let failed = |failed: MergeError| failed_part(&parts[failed.source], failed.error);
     let merge = Merge::new(cursors).map_err(failed)?;
     let mut groups = Groups {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{Read, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::error::{SourceError, TaskError};
@@ -39,14 +39,9 @@ pub(crate) enum Part {
         map_task: u32,
         extent: Extent,
         path: PathBuf,
-        file: Arc<File>,
     },
     /// Several adjacent parts, merged.
-    Merged {
-        extent: Extent,
-        path: PathBuf,
-        file: Arc<File>,
-    },
+    Merged { extent: Extent, path: PathBuf },
 }
 
 impl Part {
@@ -58,9 +53,14 @@ impl Part {
         extent.len
     }
 
-    /// The part, without its bytes if it had them, and a cursor over it.
-    pub(crate) fn open(mut self) -> (Self, Cursor) {
-        let cursor = match &mut self {
+    /// A cursor over the part, which takes its bytes. A file is opened only now, because a task may
+    /// have more parts than descriptors.
+    pub(crate) fn open(&mut self) -> Result<Cursor, TaskError> {
+        let open = |path: &Path| {
+            let file = File::open(path).map_err(|error| TaskError::disk(path, "open", error));
+            file.map(Arc::new)
+        };
+        Ok(match self {
             Self::Fetched { bytes, .. } => Cursor::in_memory(core::mem::take(bytes), Check::Digest),
             Self::InPlace {
                 file,
@@ -68,14 +68,13 @@ impl Part {
                 start,
                 ..
             } => Cursor::in_file(Arc::clone(file), *start, extent.len, Check::Digest),
-            Self::OnDisk { file, extent, .. } => {
-                Cursor::in_file(Arc::clone(file), 0, extent.len, Check::Digest)
+            Self::OnDisk { path, extent, .. } => {
+                Cursor::in_file(open(path)?, 0, extent.len, Check::Digest)
             }
-            Self::Merged { file, extent, .. } => {
-                Cursor::in_file(Arc::clone(file), extent.offset, extent.len, Check::Counts)
+            Self::Merged { path, extent } => {
+                Cursor::in_file(open(path)?, extent.offset, extent.len, Check::Counts)
             }
-        };
-        (self, cursor)
+        })
     }
 
     /// The totals that were read, checked against its map task's report.
@@ -242,13 +241,7 @@ impl<'a> Fetcher<'a> {
     ) -> Result<Part, TaskError> {
         let path = self.path("fetched");
         let failed = |error| TaskError::disk(&path, "write", error);
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&path)
-            .map_err(|error| TaskError::disk(&path, "create", error))?;
+        let file = File::create(&path).map_err(|error| TaskError::disk(&path, "create", error))?;
         let mut writer = std::io::BufWriter::with_capacity(1 << 20, &file);
         let verified = verify(body, extent.len, &mut |bytes| writer.write_all(bytes));
         verified.map_err(|error| match error {
@@ -270,7 +263,6 @@ impl<'a> Fetcher<'a> {
             map_task,
             extent,
             path,
-            file: Arc::new(file),
         })
     }
 
@@ -298,10 +290,14 @@ impl<'a> Fetcher<'a> {
         Ok(parts)
     }
 
-    fn merge(&mut self, parts: Vec<Part>, consumed: &mut Vec<Consumed>) -> Result<Part, TaskError> {
+    fn merge(
+        &mut self,
+        mut parts: Vec<Part>,
+        consumed: &mut Vec<Consumed>,
+    ) -> Result<Part, TaskError> {
         let path = self.path("merged");
         let mut file = RunFile::create(&path, ShuffleCompression::Auto, false)?;
-        let (parts, cursors): (Vec<Part>, Vec<Cursor>) = parts.into_iter().map(Part::open).unzip();
+        let cursors = parts.iter_mut().map(Part::open).collect::<Result<_, _>>()?;
         let failed = |failed: MergeError| super::failed_part(&parts[failed.source], failed.error);
         let mut merge = Merge::new(cursors).map_err(failed)?;
         let mut count = 0_u32;
@@ -318,10 +314,10 @@ impl<'a> Fetcher<'a> {
             part.remove()?;
         }
         let extent = file.end_extent()?;
-        let file = Arc::new(file.finish()?);
+        file.finish()?;
         self.spills += 1;
         Progress::add(&self.progress.spills, 1);
-        Ok(Part::Merged { extent, path, file })
+        Ok(Part::Merged { extent, path })
     }
 }
 
