@@ -51,8 +51,9 @@ impl Attempt {
     pub(crate) fn observe(&mut self, progress: &Progress, now: Instant) {
         self.known = now;
         let part = self.progress.part;
-        // As in Hadoop, a new status shows that code which buffers its input is still working.
-        if progress.status != self.progress.status {
+        // As in Hadoop, a new status shows that code which buffers its input is still working. The
+        // fraction of a compressed input reaches 1 long before its end.
+        if progress.status != self.progress.status || progress.records > self.progress.records {
             self.progressed = now;
         }
         self.progress.clone_from(progress);

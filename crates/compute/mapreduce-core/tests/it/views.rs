@@ -115,3 +115,24 @@ fn a_view_names_the_phase() {
     job.on_message(now, WorkerId(1), Epoch(2), FromWorker::Draining);
     assert_eq!(phase(&job), "fenced");
 }
+
+#[test]
+fn an_attempt_that_reads_records_is_not_stalled() {
+    let mut bench = Bench::new(Config {
+        stall: 3 * SECOND,
+        ..quiet()
+    });
+    bench.register(1, 1);
+    let attempt = bench.assigned()[0].1.attempt;
+    let mut is_running_after = |records| {
+        let progress = Progress {
+            records,
+            ..Progress::from(1.0)
+        };
+        bench.progress(1, attempt, progress);
+        bench.wait(SECOND);
+        (bench.job.view().attempts.iter()).any(|it| it.attempt == attempt)
+    };
+    assert!((0..10).all(&mut is_running_after));
+    assert!(![9; 4].into_iter().all(is_running_after));
+}

@@ -306,6 +306,9 @@ impl<'a> Fetcher<'a> {
             merge.advance().map_err(failed)?;
             count = count.wrapping_add(1);
             if count.is_multiple_of(65_536) {
+                // A new status counts as progress.
+                (self.progress)
+                    .set_status(&format!("merged {count} pairs into run {}", self.files));
                 self.cancel.check()?;
             }
         }
@@ -313,6 +316,7 @@ impl<'a> Fetcher<'a> {
             consumed.extend(part.consumed(&cursor)?);
             part.remove()?;
         }
+        self.progress.set_status("");
         let extent = file.end_extent()?;
         file.finish()?;
         self.spills += 1;

@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
 use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
@@ -34,6 +34,10 @@ const LOOK: Timespec = Timespec {
     tv_nsec: 50_000_000,
 };
 
+/// While a program writes output, its status changes at least this often. Nothing else shows
+/// that it works, since the pipe takes much input at once.
+const STATUS_PERIOD: Duration = Duration::from_millis(500);
+
 /// Receives a program's output.
 pub(crate) trait Sink {
     fn line(&mut self, line: &[u8]) -> Result<(), Stopped>;
@@ -57,6 +61,9 @@ pub(crate) struct Program {
     log: PathBuf,
     buffer: Vec<u8>,
     cancel: Cancel,
+    output_bytes: usize,
+    /// The program's own status, and when the task's was last set.
+    status: (String, Instant),
 }
 
 impl fmt::Debug for Program {
@@ -128,6 +135,8 @@ impl Program {
             buffer: vec![0; READ_BYTES],
             log: context.dir.join(settings::STDERR_FILE),
             cancel: context.cancel.clone(),
+            output_bytes: 0,
+            status: (String::new(), Instant::now()),
         })
     }
 
@@ -256,12 +265,28 @@ impl Program {
                 break;
             };
             match read(stdout, &mut self.buffer).map_err(|error| self.broken(&error))? {
-                Got::Bytes(count) => lines(&mut self.partial, &self.buffer[..count], sink)?,
+                Got::Bytes(count) => {
+                    lines(&mut self.partial, &self.buffer[..count], sink)?;
+                    self.count_output(count, sink);
+                }
                 Got::NothingYet => break,
                 Got::End => self.stdout = None,
             }
         }
         Ok(())
+    }
+
+    fn count_output(&mut self, bytes: usize, sink: &mut dyn Sink) {
+        self.output_bytes += bytes;
+        let (text, set) = &mut self.status;
+        if set.elapsed() >= STATUS_PERIOD {
+            *set = Instant::now();
+            let separator = if text.is_empty() { "" } else { "; " };
+            sink.status(&format!(
+                "wrote {} bytes{separator}{text}",
+                self.output_bytes
+            ));
+        }
     }
 
     fn read_errors(&mut self, sink: &mut dyn Sink) -> Result<(), UserError> {
@@ -272,7 +297,12 @@ impl Program {
             match read(stderr, &mut self.buffer).map_err(|error| self.broken(&error))? {
                 Got::Bytes(count) => {
                     let bytes = &self.buffer[..count];
-                    self.errors.push(bytes, &mut |report| pass_on(report, sink));
+                    self.errors.push(bytes, &mut |report| {
+                        if let Report::Status(text) = report {
+                            self.status = (text.to_owned(), Instant::now());
+                        }
+                        pass_on(report, sink);
+                    });
                 }
                 Got::NothingYet => break,
                 Got::End => self.stderr = None,
