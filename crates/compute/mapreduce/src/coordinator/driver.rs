@@ -221,7 +221,15 @@ impl Driver {
         let now = self.now();
         let config = spec.request.config.clone();
         let job = Job::open(config, spec.plan, &journal, self.owner, now);
-        let storage = storage::open(&spec.request.output)?;
+        let storage = match storage::open(&spec.request.output) {
+            Ok(storage) => storage,
+            // This process may lack the settings of the one that accepted the job.
+            Err(error) => {
+                let message = Error::from(error).line();
+                let outcome = Outcome::Failed(JobError::Publish { message });
+                return self.finish(&spec.id, outcome).await;
+            }
+        };
         let (place, scratch) = (Arc::clone(&storage), self.scratch.join(&spec.id));
         let opened = tokio::task::spawn_blocking(move || History::open(place, scratch));
         let mut history = opened.await.context("cannot open the history")?;
