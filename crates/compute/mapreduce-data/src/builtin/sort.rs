@@ -93,10 +93,18 @@ impl Job for Sort {
 fn sample(splits: &[Split], partitions: u32, cancel: &Cancel) -> Result<Vec<Vec<u8>>, TaskError> {
     let total: u64 = splits.iter().map(|split| split.len).sum();
     let places = (u64::from(partitions) * PLACES_EACH).clamp(PLACES_MIN, PLACES_MAX);
-    let mut sample = Vec::new();
+    let places_in = |bytes: u64| {
+        let share = u128::from(places) * u128::from(bytes);
+        u64::try_from(share.div_ceil(u128::from(total.max(1)))).unwrap_or(places)
+    };
+    let (mut sample, mut passed) = (Vec::new(), 0);
     for split in splits {
-        let share = u128::from(places) * u128::from(split.len);
-        let share = u64::try_from(share.div_ceil(u128::from(total.max(1)))).unwrap_or(places);
+        passed += split.len;
+        // Of many small files, only those that contain a place are read.
+        if places_in(passed) == places_in(passed - split.len) {
+            continue;
+        }
+        let share = places_in(split.len);
         let is_small = split.len < share * PLACE_BYTES;
         let (packed, encoding) = match split.compression {
             Compression::None if !is_small && split.start == 0 => {
