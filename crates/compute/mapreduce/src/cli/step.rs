@@ -43,7 +43,8 @@ pub(super) struct StepArgs {
     /// An argument of the job, such as --arg pattern=error
     #[arg(long = "arg", value_name = "NAME=VALUE", conflicts_with = "map")]
     arguments: Vec<String>,
-    /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot]
+    /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot; for
+    /// `submit`, one per CPU of this machine]
     #[arg(long, short, value_name = "N")]
     pub(super) reduces: Option<u32>,
     /// Secondary sort: order each key's values by their first tab-separated field
