@@ -19,29 +19,34 @@ pub(crate) const EXCEEDED: Failure = Failure::fixed(
 
 /// The bytes that the rest of the current entry may create.
 #[derive(Clone, Copy, Debug, Eq)]
-pub(crate) struct Allowance(usize);
+pub(crate) struct Allowance {
+    /// The entry's rules.
+    pub(crate) rules: Rules,
+    bytes: usize,
+}
 
 impl Allowance {
     pub(crate) fn of(rules: Rules) -> Self {
-        match rules >= Rules::BoundedGrowth {
-            true => Self(CREATED_BYTES_MAX),
-            false => Self::default(),
-        }
+        let bytes = match rules >= Rules::BoundedGrowth {
+            true => CREATED_BYTES_MAX,
+            false => usize::MAX,
+        };
+        Self { rules, bytes }
     }
 
     pub(crate) const fn bytes(self) -> usize {
-        self.0
+        self.bytes
     }
 
     pub(crate) const fn spend(&mut self, bytes: usize) {
-        self.0 = self.0.saturating_sub(bytes);
+        self.bytes = self.bytes.saturating_sub(bytes);
     }
 }
 
 /// No limit.
 impl Default for Allowance {
     fn default() -> Self {
-        Self(usize::MAX)
+        Self::of(Rules::First)
     }
 }
 

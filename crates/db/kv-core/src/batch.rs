@@ -47,7 +47,8 @@ pub enum Rules {
     Versions = 2,
     /// An entry removes a bounded number of expired records: see [`crate::machine::Sweep`].
     BoundedExpiry = 3,
-    /// An entry creates at most [`crate::limits::CREATED_BYTES_MAX`] beyond its own size.
+    /// An entry creates at most [`crate::limits::CREATED_BYTES_MAX`] beyond its own size, and the
+    /// replies of blocking pops are saved up to [`crate::limits::POP_REPLY_KEPT_BYTES_MAX`].
     BoundedGrowth = 4,
 }
 

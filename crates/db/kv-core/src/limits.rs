@@ -78,6 +78,10 @@ pub const ANSWERS_BYTES_MAX: u64 = 256 << 20;
 /// The longest reply that is saved. For a longer one, only the fact of its execution is kept.
 pub const ANSWER_KEPT_BYTES_MAX: usize = 1 << 20;
 
+/// The same for a collection command in a session, which is a blocking pop: its reply is the only
+/// copy of the elements.
+pub const POP_REPLY_KEPT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
+
 /// The longest name and the longest value of a system record.
 pub const SYSTEM_NAME_BYTES_MAX: usize = 1_024;
 /// See [`SYSTEM_NAME_BYTES_MAX`].

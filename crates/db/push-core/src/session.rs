@@ -1,10 +1,13 @@
 //! The idempotency keys of one connection's pops.
 
-use kv_core::{Batch, Command, Once, RequestName, hash_slot};
+use kv_core::{Batch, Command, Condition, Once, RequestName, hash_slot};
 
 /// The time for which the reply of a pop is saved. It must exceed the time for which the pop is
 /// repeated.
 const REPLY_KEPT_MS: u64 = 120_000;
+
+/// A shorter reply stays saved until the next pop, or until it expires.
+const RELEASED_BYTES_MIN: usize = 16 << 10;
 
 /// The idempotency session of a connection's pops. Each reply replaces the saved one before it.
 #[derive(Debug, Default)]
@@ -33,10 +36,41 @@ impl PopSession {
         batch
     }
 
+    /// The request that frees the saved reply of the latest pop, which the node has received, if
+    /// that is worth a write. `key` is the pop's first key.
+    ///
+    /// Large replies would otherwise fill the group's limit. The request may be lost, or overtaken by
+    /// the next pop.
+    pub fn release(&mut self, key: &[u8], reply_bytes: usize) -> Option<Batch> {
+        // No key has this version, so nothing is deleted.
+        let condition = Condition::IfVersion(u64::MAX);
+        (reply_bytes >= RELEASED_BYTES_MIN && self.slot == Some(hash_slot(key)))
+            .then(|| self.wrap(Command::DeleteIf { key, condition }, String::new))
+    }
+
     /// Begins a new session, because the latest pop has an unknown outcome. A copy of that pop may
     /// arrive after its retry. If a later pop had dropped the saved reply by then, the copy would
     /// take an element that no client receives.
     pub fn restart(&mut self) {
         *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_reply_of_the_current_session_is_released() {
+        let mut session = PopSession::default();
+        session.wrap(Command::GetDelete { key: b"q" }, || "name".to_owned());
+        assert_eq!(session.release(b"q", RELEASED_BYTES_MIN - 1), None);
+        let batch = session.release(b"q", RELEASED_BYTES_MIN).unwrap();
+        let Some((Command::Once(once), _)) = batch.each().next() else {
+            panic!("{batch:?}");
+        };
+        assert_eq!((once.name.bytes, once.name.sequence), (&b"name"[..], 2));
+        session.restart();
+        assert_eq!(session.release(b"q", RELEASED_BYTES_MIN), None);
     }
 }

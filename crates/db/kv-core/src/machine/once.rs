@@ -2,8 +2,12 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::batch::Rules;
+use crate::command::Command;
 use crate::execution::Execution;
-use crate::limits::{ANSWER_KEPT_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_MAX};
+use crate::limits::{
+    ANSWER_KEPT_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_MAX, POP_REPLY_KEPT_BYTES_MAX,
+};
 use crate::once::{Once, RequestName, answer_key};
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError};
@@ -32,13 +36,23 @@ impl<T: Table> Execution<'_, T> {
         if let Some(known) = self.known(&key, name.sequence)? {
             return Ok(known);
         }
-        if !self.make_room(slot, *name)? {
+        let is_session = name.sequence > 0 && self.allowance.rules >= Rules::BoundedGrowth;
+        // A few bytes replace the session's reply, which is how a full group gets room again.
+        let releases = is_session
+            && matches!(command, Command::DeleteIf { .. })
+            && self.table.get(self.table.key(&key))?.is_some();
+        if !self.make_room(slot, *name)? && !releases {
             return Ok(Reply::Error(ReplyError::TooManyAnswers));
         }
         // Every replica saves the reply, so each must compute all of it.
         let reply = self.run_part(command, true)?;
         // `Clear` removed the other saved replies; its own is kept.
-        self.keep_answer(&key, name.sequence, &reply, name.keep_ms)?;
+        let is_pop = is_session && matches!(command, Command::Call(_));
+        if is_pop && reply.payload_bytes() <= POP_REPLY_KEPT_BYTES_MAX {
+            self.keep_encoded(&key, name.sequence, name.keep_ms, |kept| reply.encode(kept))?;
+        } else {
+            self.keep_answer(&key, name.sequence, &reply, name.keep_ms)?;
+        }
         Ok(reply)
     }
 

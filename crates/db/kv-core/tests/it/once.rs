@@ -2,13 +2,14 @@
 
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules};
-use kv_core::limits::ANSWER_KEPT_BYTES_MAX;
+use kv_core::limits::{ANSWER_KEPT_BYTES_MAX, ANSWERS_BYTES_MAX};
 use kv_core::once::answer_key;
 use kv_core::{
     Batch, Command, Condition, Deadline, ExpireCondition, Once, Put, Reply, ReplyError,
     RequestName, Returning, Stamp, StateMachine, Table as _, Transaction, hash_slot,
 };
 
+use crate::calls::call;
 use crate::table::{MapTable, full_of_answers};
 
 #[derive(Default)]
@@ -167,6 +168,41 @@ fn a_request_is_refused_while_too_much_is_kept() {
     assert_eq!(world.once("token", 0, INCREMENT), refused);
     world.now_ms = 10_000;
     assert_eq!(world.once("token", 0, INCREMENT), Reply::Integer(1));
+}
+
+#[test]
+fn a_long_reply_of_a_pop_is_saved_until_its_session_releases_it() {
+    let push = format!("rpush q {} last", "v".repeat(2 * ANSWER_KEPT_BYTES_MAX));
+    let in_session = |sequence, command| {
+        let name = RequestName {
+            bytes: b"pops",
+            sequence,
+            previous: None,
+            keep_ms: 1_000,
+        };
+        Command::Once(Box::new(Once { name, command }))
+    };
+    let (key, condition) = (&b"q"[..], Condition::IfVersion(u64::MAX));
+    let pop = in_session(1, call("lpop q"));
+    let release = in_session(2, Command::DeleteIf { key, condition });
+    for (rules, is_kept) in [(Rules::BoundedExpiry, false), (Rules::BoundedGrowth, true)] {
+        let mut world = World::default();
+        world.apply(&call(&push));
+        let popped = world.apply_by(rules, &pop);
+        assert_eq!(world.apply_by(rules, &pop) == popped, is_kept);
+        // A full group admits the release, and no other request of the session.
+        world.table.0.append(&mut full_of_answers(10_000).0);
+        let refused = Reply::Error(ReplyError::TooManyAnswers);
+        assert_eq!(
+            world.apply_by(rules, &in_session(2, call("lpop q"))),
+            refused
+        );
+        assert_eq!(world.apply_by(rules, &release) != refused, is_kept);
+        assert!(world.table.answers().1 < ANSWERS_BYTES_MAX + 1_000);
+        let outdated = Reply::Error(ReplyError::Outdated { latest: 2 });
+        assert_eq!(world.apply_by(rules, &pop) == outdated, is_kept);
+        assert!(world.table.0.contains_key(key));
+    }
 }
 
 #[test]

@@ -350,7 +350,9 @@ impl Wait {
         let take = self.blocking.take(chosen);
         if !take.is_read() {
             let pop = self.session.wrap(take, || random::hex(32));
-            return self.pop(pop, false).await;
+            let reply = self.pop(pop, false).await?;
+            self.release(chosen, &reply);
+            return Ok(reply);
         }
         let mut reply = query::read(database, &take, None).await?;
         if reply == Reply::Error(ReplyError::AcrossGroups) {
@@ -360,6 +362,21 @@ impl Wait {
             reply = replies.pop().ok_or(CommandError::NO_REPLY)?;
         }
         settled(reply)
+    }
+
+    /// Frees the saved copy of a large reply in the background.
+    fn release(&mut self, chosen: Option<usize>, reply: &Reply) {
+        let key = self.blocking.take(chosen).first_key();
+        let Some(batch) = key.and_then(|key| self.session.release(key, reply.payload_bytes()))
+        else {
+            return;
+        };
+        let frontend = Arc::clone(&self.frontend);
+        tokio::spawn(async move {
+            if let Err(error) = frontend.handle.database().execute(batch).await {
+                tracing::debug!("the saved reply of a pop stays until it expires: {error}");
+            }
+        });
     }
 
     /// Sends an idempotent pop. If its outcome stays unknown, it is kept for the next attempt.
