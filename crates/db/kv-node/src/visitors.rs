@@ -11,6 +11,7 @@ use std::time::Instant;
 use listen::Stream;
 use listen::grpc::Peer;
 use parking_lot::Mutex;
+use stdx::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
@@ -93,6 +94,15 @@ pub struct Registration {
 }
 
 impl Connections {
+    /// Each node has its own range of ids, so that `CLIENT TRACKING REDIRECT` or `CLIENT KILL` with
+    /// an id from another node finds no client. They stay below 2^53, which JavaScript needs.
+    pub(crate) fn of(node: NodeId) -> Self {
+        Self(Arc::new(Mutex::new(Book {
+            last_id: (node.get().wrapping_sub(1) % 4_096) << 40,
+            ..Book::default()
+        })))
+    }
+
     /// Registers a connection until the result is dropped.
     #[must_use]
     pub fn enter(

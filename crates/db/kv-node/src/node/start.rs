@@ -424,7 +424,7 @@ fn share(
         other_grpc: OtherGrpc::new(GRPC_BACKLOG),
         resp_address: OnceLock::new(),
         guests,
-        connections: Connections::default(),
+        connections: Connections::of(identity.node),
         reports: Reports::default(),
         activity: Activity::default(),
         metrics: Metrics::new(),

@@ -131,3 +131,14 @@ async fn noloop_withholds_only_a_clients_own_writes() {
         assert_eq!(client.next().await, ">[invalidate nil]");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redirect_to_a_client_of_another_node_is_refused() {
+    let site = Site::of(3).await;
+    let (mut target, mut reader) = (site.connect(n(1)).await, site.connect(n(2)).await);
+    let request = format!(
+        "CLIENT TRACKING on REDIRECT {}",
+        target.call("CLIENT ID").await
+    );
+    assert!(reader.retry(&request).await.contains("does not exist"));
+}
