@@ -6,7 +6,7 @@
 //! changes  through u64 | (revision u64 | length u32 | changes) ..
 //! ```
 
-use std::collections::BTreeSet;
+use core::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use kv_core::{HistoryGone, Piece};
@@ -14,7 +14,7 @@ use listen::{ReadHalf, WriteHalf};
 use stdx::{GroupId, LogIndex, NodeId};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::node::handle::ReplicaHandle;
 use crate::node::watches::{PROGRESS_PERIOD, WatchError};
@@ -34,6 +34,9 @@ const TOO_MANY: u8 = 2;
 const FUTURE: u8 = 3;
 const OTHER: u8 = 4;
 
+/// How often either end checks whether another replica should serve the stream.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+
 /// A request to a peer about a group.
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
@@ -49,6 +52,10 @@ pub(crate) enum Question {
 /// A stream of a group's changes from a peer.
 pub(crate) struct Answers {
     group: GroupId,
+    transport: Transport,
+    node: NodeId,
+    /// All nodes with a replica.
+    nodes: Vec<NodeId>,
     reader: ItemReader<ReadHalf>,
     /// Closing this ends the peer's stream.
     _writer: WriteHalf,
@@ -67,13 +74,12 @@ pub(crate) async fn ask(
         let group = known.configuration.groups.get(&group)?;
         Some(group.nodes.clone())
     });
-    let nodes: BTreeSet<NodeId> = nodes.into_iter().flatten().collect();
+    let (mut nodes, live) = (nodes.unwrap_or_default(), handle.transport.live_nodes());
+    nodes.retain(|node| *node != handle.node().identity.node);
+    nodes.sort_by_key(|node| (!live.contains(node), *node));
     let mut failure = away("no other node has it".into());
-    for node in nodes {
-        if node == handle.node().identity.node {
-            continue;
-        }
-        let asked = ask_one(&handle.transport, node, group, question);
+    for &node in &nodes {
+        let asked = ask_one(&handle.transport, (node, &nodes), group, question);
         let answered = timeout(handle.node().config.read_timeout, asked).await;
         match answered {
             Ok(Ok(Ok(answer))) => return Ok(answer),
@@ -87,7 +93,7 @@ pub(crate) async fn ask(
 
 async fn ask_one(
     transport: &Transport,
-    node: NodeId,
+    (node, nodes): (NodeId, &[NodeId]),
     group: GroupId,
     question: &Question,
 ) -> Result<Result<(LogIndex, Answers), FollowError>, FrameError> {
@@ -113,6 +119,9 @@ async fn ask_one(
             let place = LogIndex::new(take_u64(&mut body)?);
             let answers = Answers {
                 group,
+                transport: transport.clone(),
+                node,
+                nodes: nodes.to_vec(),
                 reader,
                 _writer: writer,
             };
@@ -143,12 +152,28 @@ impl Answers {
             reason: error.to_string().into(),
         };
         // The peer reports progress even without changes. An idle socket would never show its loss.
-        let item = timeout(3 * PROGRESS_PERIOD, self.reader.next()).await;
+        let is_outlived = || {
+            let live = self.transport.live_nodes();
+            !live.contains(&self.node) && self.nodes.iter().any(|node| live.contains(node))
+        };
+        let item = tokio::select! {
+            item = timeout(3 * PROGRESS_PERIOD, self.reader.next()) => item,
+            () = until(is_outlived) => return Err(away(FrameError::Closed)),
+        };
         let item = item.unwrap_or_else(|silence| Err(FrameError::Io(silence.into())));
         match item.map_err(away)? {
             (Kind::Chunk, body) => take_revisions(body).map_err(away),
             (Kind::Refusal, body) => Err(refused(group, body).unwrap_or_else(away)),
             _ => Err(away(FrameError::Malformed { what: "an answer" })),
+        }
+    }
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    loop {
+        sleep(CHECK_PERIOD).await;
+        if holds() {
+            return;
         }
     }
 }
@@ -198,6 +223,10 @@ pub(crate) async fn answer_follow(
     let mut about = take_chunk(&mut body)?;
     let known = home.transport.check_hello(Kind::Hello, body, None);
     let handle = home.of_group(group);
+    let behind = || FollowError::Away {
+        group,
+        reason: "it cannot write its log".into(),
+    };
     let end = match (known, handle, what) {
         (Err(error), ..) => Some(FollowError::Away {
             group,
@@ -207,6 +236,7 @@ pub(crate) async fn answer_follow(
             group,
             reason: "it has no replica".into(),
         }),
+        (_, Some(handle), _) if handle.is_left_behind() => Some(behind()),
         (_, Some(handle), LEAVES) => {
             match leaves_here(&handle, from, take_u64(&mut about)?).await {
                 Ok(found) => {
@@ -218,7 +248,7 @@ pub(crate) async fn answer_follow(
         }
         (_, Some(handle), _) => {
             let from = (from > LogIndex::ZERO).then_some(from);
-            match begin_here(handle, about, from).await {
+            match begin_here(handle.clone(), about, from).await {
                 Ok(mut watch) => {
                     writer.write_all(&place(watch.place().get())).await?;
                     loop {
@@ -227,6 +257,7 @@ pub(crate) async fn answer_follow(
                             batch = watch.next() => batch,
                             // The requester sends nothing more, so this is a disconnect.
                             _ = reader.next() => return Ok(()),
+                            () = until(|| handle.is_left_behind()) => break Some(behind()),
                         };
                         match batch.and_then(|batch| item_of(&batch)) {
                             Ok(item) => writer.write_all(&item).await?,

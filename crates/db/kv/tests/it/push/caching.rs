@@ -1,7 +1,11 @@
 //! `CLIENT TRACKING`.
 
+use kv_core::hash_slot;
+use wal::disk::MemoryDisk;
+
 use super::{Client, Site, compare_with_redis};
-use crate::cluster::n;
+use crate::cluster::{TestCluster, n};
+use crate::shards::{change, group, settled};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_gives_the_same_replies() {
@@ -141,4 +145,35 @@ async fn a_redirect_to_a_client_of_another_node_is_refused() {
         target.call("CLIENT ID").await
     );
     assert!(reader.retry(&request).await.contains("does not exist"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn invalidations_do_not_wait_for_a_remote_replica_that_cannot_write_its_log() {
+    let (mut cluster, disk) = (TestCluster::new(4), MemoryDisk::new());
+    cluster.disks.insert(n(2), disk.clone());
+    for node in 1..=4 {
+        cluster.start(n(node)).await;
+    }
+    cluster.leader().await;
+    let (handle, nodes) = (cluster.handle(n(1)), vec![n(2), n(3), n(4)]);
+    change(&handle, |it| it.join(group(2), nodes.clone())).await;
+    let slots = settled(&handle).await.held_by(group(2));
+    let mut keys = (0..).map(|number| format!("key{number}"));
+    let key = keys
+        .find(|it| slots.contains(hash_slot(it.as_bytes())))
+        .unwrap();
+    let site = Site::around(cluster);
+    // Node 1 follows the group at node 2, whose id is the lowest.
+    let (mut reader, mut writer) = (tracking(&site, "").await, site.connect(n(3)).await);
+    assert_eq!(reader.retry(&format!("GET {key}")).await, "nil");
+    let used = disk
+        .names()
+        .into_iter()
+        .map(|it| disk.content(&it).len() as u64);
+    disk.set_capacity(Some(used.sum()));
+    // It exceeds the space that the log has preallocated.
+    writer
+        .write(&format!("SET {key} {}", "v".repeat(3 << 20)))
+        .await;
+    assert!(reader.next().await.starts_with(">[invalidate "));
 }
