@@ -10,7 +10,7 @@ use market_core::reserved::{RESERVED, Reserved, is_over, resolve};
 use market_core::wish::{FANS, FanId, tell};
 use market_core::{Currency, Draft, Entity as _, Party, Refusal, decode};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Duration, sleep, timeout};
+use tokio::time::{Duration, MissedTickBehavior, interval, sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::catalogue::Catalogue;
@@ -116,14 +116,15 @@ impl Shop {
 
     /// Runs fan-out tasks: this server's, and those that another left unfinished. Never returns.
     pub(crate) async fn tell_wishers(&self, mut fans: mpsc::Receiver<FanId>) {
-        let mut left_behind = self.left_behind().await;
+        let mut scans = interval(CHECK_INTERVAL);
+        scans.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            for fan in left_behind.drain(..) {
+            let due = tokio::select! {
+                Some(fan) = fans.recv() => vec![fan],
+                _ = scans.tick() => self.left_behind().await,
+            };
+            for fan in due {
                 self.tell_all(fan).await;
-            }
-            tokio::select! {
-                Some(fan) = fans.recv() => left_behind.push(fan),
-                () = sleep(CHECK_INTERVAL) => left_behind = self.left_behind().await,
             }
         }
     }
