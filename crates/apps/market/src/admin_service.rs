@@ -51,9 +51,11 @@ fn refused(Fault { column, refusal }: Fault) -> Status {
     status
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
 fn failed(error: PeopleError) -> Refusal {
-    Refusal::State(error.to_string().into())
+    match error {
+        PeopleError::Store(error) => Refusal::Unavailable(error.to_string().into()),
+        error => Refusal::State(error.to_string().into()),
+    }
 }
 
 /// What an import does if the seller has several items of the row's name, or one with another SKU.

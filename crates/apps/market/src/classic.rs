@@ -358,7 +358,10 @@ impl Market for Classic {
         request: Request<pb::NotificationsRequest>,
     ) -> Answer<Self::NotificationsStream> {
         let asked = request.into_inner();
-        let refused = |refusal: Refusal| Status::permission_denied(refusal.to_string());
+        let refused = |refusal: Refusal| match refusal {
+            Refusal::Forbidden(_) => Status::permission_denied(refusal.to_string()),
+            _ => Status::unavailable(refusal.to_string()),
+        };
         let party = Party::at(&asked.address)
             .map_err(|refusal| Status::invalid_argument(refusal.to_string()))?;
         self.may_hear(&party, &asked.uuid).await.map_err(refused)?;

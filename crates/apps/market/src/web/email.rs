@@ -177,7 +177,12 @@ impl Site {
             return Ok(());
         }
         let rule = move |draft: &mut Draft<'_>| reset::password_changed(draft, &party);
-        self.shop.counter.run(rule).await
+        self.shop.counter.run(rule).await.map_err(|refusal| {
+            warn!(%refusal, "cannot revoke the reset links of an account");
+            let text =
+                "the password was changed, but earlier reset links may still work; change it again";
+            Refusal::State(text.into())
+        })
     }
 
     /// The section of the account page for the address; empty if the shop sends no e-mail.

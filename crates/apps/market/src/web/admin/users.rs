@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use kv::accounts::{PeopleError, Person};
+use kv::store::StoreError;
 use market_core::{Key, Party, Refusal};
 use maud::{Markup, html};
 
@@ -43,6 +44,9 @@ pub(super) async fn act(
 
 fn refusal(error: PeopleError) -> Refusal {
     match error {
+        PeopleError::Store(error @ StoreError::Unknown { .. }) => {
+            Refusal::State(format!("{error}; check the account, or try again").into())
+        }
         PeopleError::Store(error) => Refusal::Unavailable(error.to_string().into()),
         error => Refusal::invalid(error.to_string()),
     }
