@@ -7,6 +7,7 @@ use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use kv::accounts::{PeopleError, Session};
 use market_core::goods::withdraw;
+use market_core::mail::Contact;
 use market_core::sale::Todo;
 use market_core::wish::unwish;
 use market_core::{Draft, Party, Refusal, member};
@@ -175,6 +176,16 @@ pub(super) async fn join(
         // A second click on the button: it is the same person.
         Err(PeopleError::Taken) => {
             let session = people.sign_in_from(&source, name, password).await;
+            // The first attempt may have failed before it stored the address.
+            if session.is_ok()
+                && fields.has("email")
+                && let Some(person) = people.find(name).await?
+            {
+                let party = party_of(&person);
+                if site.shop.records.get::<Contact>(&party).await?.is_none() {
+                    site.set_email(party, fields.text("email")).await?;
+                }
+            }
             session.map_err(|_| PeopleError::Taken)
         }
         Err(error) => Err(error),
