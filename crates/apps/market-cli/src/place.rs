@@ -8,6 +8,7 @@ use clap::Args;
 use cli_base::error::Hint;
 use listen::{Demand, Tls};
 use market::client::{MarketClient, OfficeClient, channel};
+use market::show::plain;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -60,9 +61,11 @@ impl PlaceArgs {
     /// Adds a hint to the error if the market is unreachable.
     pub(super) fn explained(&self, error: anyhow::Error) -> anyhow::Error {
         // A status from the market has no source error; a transport failure has one.
-        let is_gone = |status: &Status| status.source().is_some();
-        if !error.downcast_ref().is_some_and(is_gone) {
+        let Some(status) = error.downcast_ref::<Status>() else {
             return error;
+        };
+        if status.source().is_none() {
+            return anyhow::anyhow!(plain(status.message()));
         }
         // The status repeats its whole cause chain; the root cause is enough.
         let cause = error.root_cause().to_string();
