@@ -176,12 +176,11 @@ impl Accounts {
     pub(crate) async fn change_password(&self, change: PasswordChange) -> Result<(), NotSigned> {
         let PasswordChange { name, old, new } = &change;
         let people = &self.refresh(name).await?.people;
-        people
-            .change_password(name, old, new)
-            .await
-            .map_err(refusal)?;
-        self.refresh_after_write(name).await;
-        Ok(())
+        let changed = people.change_password(name, old, new).await;
+        if matches!(changed, Ok(()) | Err(PeopleError::Store(_))) {
+            self.refresh_after_write(name).await;
+        }
+        changed.map_err(refusal)
     }
 
     /// Brings the cached record of a name up to date, and returns the authoritative store.
@@ -242,6 +241,7 @@ fn refusal(error: PeopleError) -> NotSigned {
         PeopleError::Refused => NotSigned::Wrong,
         PeopleError::Unknown => NotSigned::Elsewhere,
         PeopleError::Taken => NotSigned::Taken,
+        PeopleError::Store(error) => unreachable(&error),
         error => NotSigned::Later(error.to_string()),
     }
 }

@@ -115,16 +115,17 @@ impl Game {
         let Some(who) = self.changing.remove(&id) else {
             return;
         };
+        // A change that was not confirmed may have been stored.
+        if matches!(answer, Ok(()) | Err(NotSigned::Later(_))) {
+            let now_ms = self.now_ms();
+            let person = self.people.entry(who.clone()).or_default();
+            person.password_ms = now_ms.max(person.password_ms + 1);
+            let record = encode(&person.password_ms);
+            self.keep(key("password", &who), Some(record));
+            self.show(id, Shown::Playing(self.subject(&who)));
+        }
         let text = match answer {
-            Ok(()) => {
-                let now_ms = self.now_ms();
-                let person = self.people.entry(who.clone()).or_default();
-                person.password_ms = now_ms.max(person.password_ms + 1);
-                let record = encode(&person.password_ms);
-                self.keep(key("password", &who), Some(record));
-                self.show(id, Shown::Playing(self.subject(&who)));
-                good("Your password is changed.")
-            }
+            Ok(()) => good("Your password is changed."),
             Err(NotSigned::Later(why)) => {
                 bad(&format!("The change could not be confirmed ({why})."))
             }

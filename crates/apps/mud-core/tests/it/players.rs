@@ -110,6 +110,19 @@ fn a_password_change_needs_the_old_one_and_revokes_resume_tokens() {
 }
 
 #[test]
+fn an_unconfirmed_password_change_revokes_resume_tokens() {
+    let mut stage = ann_and_bob();
+    let old = last_subject(&stage);
+    stage.password_outcome = Err(mud_core::NotSigned::Later("timed out".to_owned()));
+    let lines = "password;secret1;secret2;secret2";
+    expect(&mut stage, "bob", lines, "could not be confirmed");
+    expect(&mut stage, "bob", "quit", "Goodbye");
+    let game = &mut stage.regions[0].game;
+    game.on_return(stage.now, SessionId(99), &old);
+    assert!(!game.is_connected("bob"));
+}
+
+#[test]
 fn a_restart_during_a_password_change_stores_no_password_and_asks_again() {
     let mut stage = ann_and_bob();
     // Enough lines that the rest is still queued.

@@ -25,6 +25,8 @@ pub(crate) struct Stage {
     pub(crate) problems: BTreeMap<String, u64>,
     /// By name, or by `region/name` with local accounts.
     pub(crate) passwords: BTreeMap<String, String>,
+    /// The outcome of a password change is reported as this instead of a success.
+    pub(crate) password_outcome: Result<(), NotSigned>,
     has_local_accounts: bool,
     /// Used by every game that starts from now on.
     pub(crate) world: World,
@@ -68,6 +70,7 @@ impl Stage {
             accounts: BTreeMap::new(),
             problems: BTreeMap::new(),
             passwords: BTreeMap::new(),
+            password_outcome: Ok(()),
             has_local_accounts: false,
             world,
             players: BTreeMap::new(),
@@ -296,6 +299,7 @@ impl Stage {
                 let key = self.account_key(at, &change.name);
                 let stored = self.passwords.get_mut(&key).filter(|it| **it == change.old);
                 let answer = stored.map(|it| *it = change.new).ok_or(NotSigned::Wrong);
+                let answer = answer.and_then(|()| self.password_outcome.clone());
                 self.regions[at]
                     .game
                     .on_password_changed(self.now, id, answer);
