@@ -4,9 +4,10 @@
 //! the whole entry is applied. An entry that exhausts the memory would do so on every replica, and
 //! again after every restart.
 //!
-//! Only what a command creates beyond its own size is counted: the growth of strings by padding or
-//! copying, and the pages of copied or computed collections. None of these commands shares a
-//! [run](crate::StateMachine::execute_run), so the count is the same on every replica.
+//! Only commands that can create much more than their own size are counted. The count must not
+//! depend on how a replica forms [runs](crate::StateMachine::execute_run). Commands that lengthen a
+//! string, or copy or compute a collection, always run alone, and count what they write. `RESTORE`
+//! and the delivery of stream entries count an estimate for each element.
 
 use crate::batch::Rules;
 use crate::collections::Failure;

@@ -169,6 +169,9 @@ fn restore(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Do
     Ok(())
 }
 
+/// The approximate size of an element besides its key and value.
+const ELEMENT_OVERHEAD_BYTES: usize = 16;
+
 fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) -> Done {
     let (mut budget, mut owner) = (Budget::default(), Owner::default());
     // A collection without elements is invalid.
@@ -211,6 +214,10 @@ fn add(
     element: Element<'_>,
     owner: &mut Owner,
 ) -> Result<bool, Failure> {
+    // The payload may be compressed. The commit counts the growth of a string.
+    if !matches!(element, Element::String(_)) {
+        keyspace.charge(element.bytes() + ELEMENT_OVERHEAD_BYTES)?;
+    }
     match element {
         Element::String(bytes) => {
             let mut value = keyspace.string(key)?.unwrap_or_default();

@@ -83,6 +83,8 @@ pub struct Keyspace<'k> {
     patch: Option<Box<StringPatch>>,
     /// The command copies or computes a collection, so its pages count against the allowance.
     is_copying: bool,
+    /// See [`Self::charge`].
+    charged_bytes: usize,
     /// The database of the keys that the command names, unless they are qualified.
     pub(super) database: u8,
     seed: u64,
@@ -153,6 +155,7 @@ impl<'k> Keyspace<'k> {
             run_events: 0,
             patch: None,
             is_copying: false,
+            charged_bytes: 0,
             database: 0,
             seed: 0,
             prng: None,

@@ -11,7 +11,7 @@ use crate::calls::{Replica, call, filled};
 /// Each of these creates more than `LEFT` bytes.
 const LARGE: &str = "copy h t|copy text t|sunionstore t s|zunionstore t 1 z|zrangestore t z 0 -1|\
     sort l ALPHA STORE t|bitop NOT t text|setbit t 80000 1|setbit text 160000 1|\
-    bitfield t SET u8 80000 1";
+    bitfield t SET u8 80000 1|xreadgroup GROUP g c STREAMS x >";
 
 const SMALL: &str = "sadd s new|rpush fresh a|lmove l other LEFT LEFT|setbit text 8 1|\
     setbit small 8 1|pfadd sketch a|bitop NOT text text|move text moved";
@@ -35,6 +35,7 @@ fn is_refused(reply: &Reply) -> bool {
 fn nearly_spent(rules: Rules) -> Replica {
     let mut replica = filled(200);
     replica.apply(&Command::Put(Put::new(b"text", &[1; 5_000])), false);
+    replica.apply(&call("xgroup|create CREATE x g 0"), false);
     let (mut entry, mut then) = (BytesMut::new(), Vec::new());
     let stamp = Stamp {
         now_ms: replica.0.now_ms(),
@@ -80,6 +81,22 @@ fn a_command_that_exceeds_the_allowance_fails_alone() {
     // The next entry has its own allowance.
     let reply = replica.apply(&call("copy h t"), true).unwrap();
     assert!(!is_refused(&reply));
+}
+
+#[test]
+fn a_run_is_refused_where_its_commands_would_be() {
+    let run = vec![call("xreadgroup GROUP g c COUNT 2 STREAMS x >"); 4];
+    let mut alone = nearly_spent(Rules::BoundedGrowth);
+    let (mut together, mut replies) = (Replica(alone.0.clone(), alone.1.clone()), Vec::new());
+    let expected: Vec<_> = run.iter().map(|it| execute(&mut alone, it)).collect();
+    assert!(
+        expected
+            .iter()
+            .map(is_refused)
+            .eq([false, false, true, true])
+    );
+    let Ok(_) = (together.0).execute_run(&mut together.1, &run, Some(&mut replies));
+    assert!(replies == expected && together == alone);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::{Event, Key, Keyspace, StringPatch, Value};
 use crate::allowance::EXCEEDED;
 use crate::changes::Change;
 use crate::collections::buffer::Buffer;
-use crate::collections::failure::Failure;
+use crate::collections::failure::{Done, Failure};
 use crate::collections::pages::{alarm_key, page_key};
 use crate::effects::Effect;
 use crate::execution::Execution;
@@ -73,13 +73,23 @@ impl<'k> Keyspace<'k> {
         })
     }
 
+    /// Counts data against the allowance for a command that may be part of a run, where its pages
+    /// cannot be told from the others'.
+    pub(in crate::collections) fn charge(&mut self, bytes: usize) -> Done {
+        self.charged_bytes += bytes;
+        match self.charged_bytes > self.pages.records.allowance() {
+            true => Err(EXCEEDED),
+            false => Ok(()),
+        }
+    }
+
     /// What the command adds to the total length of strings, and the pages that it has copied.
     fn created_bytes(&self) -> usize {
         let strings = self.entries.iter();
         let strings = strings.map(|it| (it.stored_length, it.value.string_length()));
         let lengths = strings.chain(self.patch.iter().map(|it| (it.stored_length, it.length)));
         let (old, new) = lengths.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-        let mut bytes = usize::saturating_sub(new, old);
+        let mut bytes = usize::saturating_sub(new, old) + self.charged_bytes;
         if self.is_copying {
             let nodes = self.pages.buffer.dirty().filter_map(|it| it.node.as_ref());
             bytes += nodes.map(|node| node.view().0.len()).sum::<usize>();

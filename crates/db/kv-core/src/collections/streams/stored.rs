@@ -26,6 +26,9 @@ use crate::collections::{Collection, Direction, Done, Failure, Keyspace, Map, Ou
 use crate::value::Kind;
 use crate::wire::{put_string, take_string};
 
+/// The approximate size of a pending entry in its two maps.
+const PENDING_BYTES: usize = 96;
+
 pub(super) const ENTRIES: u8 = 0;
 pub(super) const GROUPS: u8 = 1;
 pub(super) const CONSUMERS: u8 = 2;
@@ -466,6 +469,9 @@ impl Stream<'_, '_> {
         old: Option<Pending>,
         new: Option<Pending>,
     ) -> Done {
+        if old.is_none() && new.is_some() {
+            self.keyspace.charge(PENDING_BYTES)?;
+        }
         let owned_key = |it: Option<Pending>| it.map(|it| id_key(&[group.number, it.consumer], id));
         let (old_key, new_key) = (owned_key(old), owned_key(new));
         if old_key != new_key {
