@@ -51,8 +51,10 @@ impl PopSession {
     /// Begins a new session, because the latest pop has an unknown outcome. A copy of that pop may
     /// arrive after its retry. If a later pop had dropped the saved reply by then, the copy would
     /// take an element that no client receives.
-    pub fn restart(&mut self) {
-        *self = Self::default();
+    ///
+    /// Returns the old session, which may only [release](Self::release) that pop's reply.
+    pub fn restart(&mut self) -> Option<Self> {
+        Some(core::mem::take(self)).filter(|it| it.slot.is_some())
     }
 }
 

@@ -52,8 +52,17 @@ struct Wait {
     waiting: Waiting,
     session: PopSession,
     /// A pop whose outcome is unknown. It must be repeated before anything else happens.
-    in_doubt: Option<Batch>,
+    in_doubt: Option<Pop>,
     overtime: Overtime,
+}
+
+/// A pop with its idempotency key.
+struct Pop {
+    batch: Batch,
+    /// The index of its key; `None` for any.
+    chosen: Option<usize>,
+    /// Its session, once the connection has begun another.
+    session: Option<PopSession>,
 }
 
 /// The result of one attempt: the command's reply, `None` if it found nothing, or a failure that
@@ -236,8 +245,8 @@ impl Wait {
     }
 
     async fn attempt(&mut self) -> Attempt {
-        if let Some(batch) = self.in_doubt.take() {
-            let reply = self.pop(batch, true).await?;
+        if let Some(pop) = self.in_doubt.take() {
+            let reply = self.pop(pop, true).await?;
             return Ok(self.served(Some(reply)));
         }
         let step = self.probe().await?;
@@ -349,10 +358,12 @@ impl Wait {
         let database = frontend.handle.database();
         let take = self.blocking.take(chosen);
         if !take.is_read() {
-            let pop = self.session.wrap(take, || random::hex(32));
-            let reply = self.pop(pop, false).await?;
-            self.release(chosen, &reply);
-            return Ok(reply);
+            let pop = Pop {
+                batch: self.session.wrap(take, || random::hex(32)),
+                chosen,
+                session: None,
+            };
+            return self.pop(pop, false).await;
         }
         let mut reply = query::read(database, &take, None).await?;
         if reply == Reply::Error(ReplyError::AcrossGroups) {
@@ -365,10 +376,10 @@ impl Wait {
     }
 
     /// Frees the saved copy of a large reply in the background.
-    fn release(&mut self, chosen: Option<usize>, reply: &Reply) {
-        let key = self.blocking.take(chosen).first_key();
-        let Some(batch) = key.and_then(|key| self.session.release(key, reply.payload_bytes()))
-        else {
+    fn release(&mut self, mut pop: Pop, reply: &Reply) {
+        let session = pop.session.as_mut().unwrap_or(&mut self.session);
+        let key = self.blocking.take(pop.chosen).first_key();
+        let Some(batch) = key.and_then(|key| session.release(key, reply.payload_bytes())) else {
             return;
         };
         let frontend = Arc::clone(&self.frontend);
@@ -380,19 +391,22 @@ impl Wait {
     }
 
     /// Sends an idempotent pop. If its outcome stays unknown, it is kept for the next attempt.
-    async fn pop(&mut self, batch: Batch, was_in_doubt: bool) -> Result<Reply, CommandError> {
-        let replies = self.frontend.execute_alone(batch.clone()).await;
+    async fn pop(&mut self, mut pop: Pop, was_in_doubt: bool) -> Result<Reply, CommandError> {
+        let replies = self.frontend.execute_alone(pop.batch.clone()).await;
         let refusal = match replies.map(|mut it| it.pop()) {
             Ok(None | Some(Reply::Error(ReplyError::Undecided))) => None,
             Ok(Some(reply)) => match settled(reply) {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => {
+                    self.release(pop, &reply);
+                    return Ok(reply);
+                }
                 Err(error) => Some(error),
             },
             Err(error) => Some(error).filter(|it| *it != CommandError::UNKNOWN),
         };
         Err(refusal.filter(|_| !was_in_doubt).unwrap_or_else(|| {
-            self.in_doubt = Some(batch);
-            self.session.restart();
+            pop.session = pop.session.take().or_else(|| self.session.restart());
+            self.in_doubt = Some(pop);
             CommandError::UNKNOWN
         }))
     }
