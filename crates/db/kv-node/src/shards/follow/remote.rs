@@ -81,11 +81,16 @@ pub(crate) async fn ask(
     for &node in &nodes {
         let asked = ask_one(&handle.transport, (node, &nodes), group, question);
         let answered = timeout(handle.node().config.read_timeout, asked).await;
-        match answered {
+        let error = match answered {
             Ok(Ok(Ok(answer))) => return Ok(answer),
-            Ok(Ok(Err(refused))) => failure = refused,
-            Ok(Err(error)) => failure = away(error.to_string().into()),
-            Err(_) => failure = away("it timed out".into()),
+            Ok(Ok(Err(refused))) => refused,
+            Ok(Err(error)) => away(error.to_string().into()),
+            Err(_) => away("it timed out".into()),
+        };
+        // A node that is down must not hide the others' answer, such as that the history is gone.
+        let is_away = |error: &FollowError| matches!(error, FollowError::Away { .. });
+        if is_away(&failure) || !is_away(&error) {
+            failure = error;
         }
     }
     Err(failure)
