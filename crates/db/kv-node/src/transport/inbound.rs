@@ -110,7 +110,9 @@ async fn read_items(
                     responder,
                 });
             }),
-            Ok((Kind::Book, body)) => transport.take_book_elsewhere(from, body).await,
+            Ok((Kind::Book, mut body)) => {
+                (transport.off_thread(move |it| it.take_book(from, &mut body))).await
+            }
             Ok(_) => Err(FrameError::Malformed {
                 what: "an item on an accepted connection",
             }),

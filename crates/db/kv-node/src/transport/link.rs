@@ -256,8 +256,9 @@ impl Dialler {
             )),
             error => error,
         })?;
-        self.transport
-            .check_hello(kind, body, Some(self.link.peer))?;
+        let expected = Some(self.link.peer);
+        let check = move |transport: &Transport| transport.check_hello(kind, body, expected);
+        self.transport.off_thread(check).await?;
         Ok((reader, writer, socket))
     }
 
@@ -322,7 +323,11 @@ async fn read_outcomes(
                     let (id, outcome) = decode_outcome(body)?;
                     link.settle_forward(id, outcome, &mut replies);
                 }
-                (Kind::Book, mut body) => transport.take_book(link.peer, &mut body)?,
+                (Kind::Book, mut body) => {
+                    replies.flush();
+                    let peer = link.peer;
+                    (transport.off_thread(move |it| it.take_book(peer, &mut body))).await?;
+                }
                 _ => {
                     let what = "an item on a dialled connection";
                     return Err(FrameError::Malformed { what });

@@ -476,16 +476,15 @@ impl Transport {
         Ok(())
     }
 
-    /// [`Self::take_book`] for the Raft thread, which must not wait while a book is saved.
-    pub(super) async fn take_book_elsewhere(
+    /// Handles a peer's book or hello for the Raft thread or the links thread. Either may have to be
+    /// saved, and those threads must not wait for the disk.
+    pub(super) async fn off_thread<T: Send + 'static>(
         &self,
-        from: NodeId,
-        mut body: Bytes,
-    ) -> Result<(), FrameError> {
-        let transport = self.clone();
-        let task = async move { transport.take_book(from, &mut body) };
-        let taken = self.inner.links_runtime.spawn(task).await;
-        taken.unwrap_or(Err(FrameError::Closed))
+        work: impl FnOnce(&Self) -> Result<T, FrameError> + Send + 'static,
+    ) -> Result<T, FrameError> {
+        let (transport, runtime) = (self.clone(), &self.inner.links_runtime);
+        let done = runtime.spawn_blocking(move || work(&transport)).await;
+        done.unwrap_or(Err(FrameError::Closed))
     }
 
     /// The first item on a connection to `to`.
