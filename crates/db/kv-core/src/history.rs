@@ -65,12 +65,29 @@ impl UnresolvedPiece {
         !self.blocks.is_empty()
     }
 
+    /// Whether any value has to be built.
+    #[must_use]
+    pub fn lacks_values(&self) -> bool {
+        self.revisions.iter().any(|it| !it.deferred.is_empty())
+            || self.blocks.iter().any(|it| it.deferred().next().is_some())
+    }
+
     /// Decompresses it and builds the missing values.
     ///
     /// # Errors
     ///
     /// When the bytes of a block are lost.
     pub fn resolve(self) -> Result<Piece, HistoryGone> {
+        self.resolve_under(Some(b""))
+    }
+
+    /// Like [`Self::resolve`], but builds only the values of the keys with a prefix, if one is given.
+    /// The others stay empty. Each takes as long as copying the whole string.
+    ///
+    /// # Errors
+    ///
+    /// When the bytes of a block are lost.
+    pub fn resolve_under(self, prefix: Option<&[u8]>) -> Result<Piece, HistoryGone> {
         let older = self.blocks.iter().map(|block| block.revisions());
         let all = (older.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
             .filter(|it| it.index >= self.from)
@@ -86,6 +103,8 @@ impl UnresolvedPiece {
                 let through = revisions.last().map_or(self.through, |last| last.index);
                 return Ok(Piece { revisions, through });
             }
+            let mut deferred = deferred.into_vec();
+            deferred.retain(|it| prefix.is_some_and(|prefix| it.key(&changes).starts_with(prefix)));
             let changes = resolve(changes, &deferred);
             bytes += changes.len();
             revisions.push(Revision { index, changes });

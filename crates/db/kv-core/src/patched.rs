@@ -47,6 +47,12 @@ pub(crate) struct Deferred {
     pub(crate) value: Arc<Patched>,
 }
 
+impl Deferred {
+    pub(crate) fn key<'c>(&self, changes: &'c [u8]) -> &'c [u8] {
+        &changes[self.length_at + size_of::<u32>()..self.value_at]
+    }
+}
+
 impl Patched {
     pub(crate) const fn length(&self) -> usize {
         self.length
@@ -176,7 +182,7 @@ pub(crate) fn resolve(changes: Bytes, deferred: &[Deferred]) -> Bytes {
         let length = u32::try_from(it.value.length()).expect("the limits are far below 4 GiB");
         bytes.extend_from_slice(&changes[done..it.length_at]);
         bytes.extend_from_slice(&length.to_le_bytes());
-        bytes.extend_from_slice(&changes[it.length_at + size_of::<u32>()..it.value_at]);
+        bytes.extend_from_slice(it.key(&changes));
         it.value.append_to(&mut bytes);
         done = it.value_at;
     }

@@ -75,6 +75,25 @@ fn an_append_retains_little_however_long_the_string_is() {
 }
 
 #[test]
+fn only_the_values_under_a_prefix_are_built() {
+    let mut watched = Watched::new(ByteSize::mib(1));
+    let (long, keys) = ([7; 5_000], [&b"ax"[..], b"bx"]);
+    watched.apply(&keys.map(|key| (key, append(key, &long))), false);
+    watched.apply(&keys.map(|key| (key, append(key, b"!"))), false);
+    for (prefix, lengths) in [(None, [0, 0]), (Some(&b"b"[..]), [0, 5_001])] {
+        let piece = (watched.history).unresolved_since(LogIndex::new(2), usize::MAX);
+        let piece = piece.unwrap();
+        assert!(piece.lacks_values());
+        let revisions = piece.resolve_under(prefix).unwrap().revisions;
+        let found = Change::all(&revisions[0].changes).map(|change| match change {
+            Change::Put { value, .. } => value.len(),
+            other => panic!("{other:?}"),
+        });
+        assert!(found.eq(lengths), "{prefix:?}");
+    }
+}
+
+#[test]
 fn a_watch_gets_every_value_from_any_retained_revision() {
     let (mut prng, mut watched) = (Prng::from_seed(7), Watched::new(ByteSize::kib(60)));
     let mut expected = Vec::new();

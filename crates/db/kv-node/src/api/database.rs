@@ -17,7 +17,7 @@ use crate::features::level::Feature;
 use crate::node::handle::{ReadGuard, ReplicaHandle, execute_error};
 use crate::node::inheritance::Scope;
 use crate::node::inheritance::guard::InheritedGuard;
-use crate::node::watches::Watch;
+use crate::node::watches::{Subject, Watch};
 use crate::shards::follow::{FollowError, Following, Places, begin_here};
 use crate::shards::{Order, is_moving};
 use crate::trace::Record;
@@ -351,7 +351,7 @@ impl Database {
     ///
     /// When the revision is no longer kept or does not exist yet, or there are too many watches.
     pub async fn watch(&self, prefix: Bytes, from: Option<LogIndex>) -> Result<Watch, FollowError> {
-        begin_here(self.home.clone(), prefix, from).await
+        begin_here(self.home.clone(), Subject::Prefix(prefix), from).await
     }
 
     /// Watches a prefix in all groups, from a revision of each or from now.
@@ -364,7 +364,7 @@ impl Database {
         prefix: Bytes,
         from: Option<Places>,
     ) -> Result<Following, FollowError> {
-        Following::begin(self.home.clone(), prefix, from).await
+        Following::begin(self.home.clone(), Subject::Prefix(prefix), from).await
     }
 
     /// Notes a read in the node's trace file, if it has one.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::History;
-use kv_core::{Change, Effect, Effects, Passed, Revision};
+use kv_core::{Change, Effect, Effects, Passed, Revision, UnresolvedPiece};
 use parking_lot::Mutex;
 use stdx::LogIndex;
 use tokio::sync::Notify;
@@ -109,7 +109,9 @@ impl Waiters {
         if prefixes.queues.is_empty() {
             return false;
         }
-        let piece = match history.since(prefixes.next, CHUNK_BYTES) {
+        let unresolved = history.unresolved_since(prefixes.next, CHUNK_BYTES);
+        let lacks_values = unresolved.as_ref().is_ok_and(UnresolvedPiece::lacks_values);
+        let piece = match unresolved.and_then(|piece| piece.resolve_under(None)) {
             Ok(piece) => piece,
             Err(gone) => {
                 // Each watch finds out from the history whether it has missed anything.
@@ -118,7 +120,13 @@ impl Waiters {
                 return true;
             }
         };
-        piece.revisions.iter().for_each(|it| prefixes.push(it));
+        for revision in &piece.revisions {
+            // Building a value is slow, so a watch that needs one reads the history itself.
+            prefixes.visit_matches(revision, |queue| match lacks_values {
+                true => queue.overflow(),
+                false => queue.push_revision(revision),
+            });
+        }
         prefixes.next = prefixes.next.max(piece.through.next());
         self.delivered.store(piece.through.get(), Ordering::Release);
         !piece.revisions.is_empty()
@@ -186,8 +194,8 @@ impl Waiters {
 }
 
 impl Prefixes {
-    fn push(&self, revision: &Revision) {
-        let push = |queue: &Arc<PushQueue>| queue.push_revision(revision);
+    fn visit_matches(&self, revision: &Revision, visit: impl Fn(&PushQueue)) {
+        let push = |queue: &Arc<PushQueue>| visit(queue);
         // Also if it has only keyspace events, such as those of a script with no net change.
         let of_all_keys = self.queues.get(&b""[..]);
         of_all_keys.into_iter().flatten().for_each(push);

@@ -24,11 +24,29 @@ const WATCHES_MAX: usize = 10_000;
 /// A watch reports its progress after this long without a change.
 pub(crate) const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
+/// What a watch is for.
+#[derive(Clone, Debug)]
+pub(crate) enum Subject {
+    /// The keys that start with a prefix, and their values.
+    Prefix(Bytes),
+    /// All keys and keyspace events. Values may be missing.
+    Keys,
+}
+
+impl Subject {
+    pub(crate) fn prefix(&self) -> Bytes {
+        match self {
+            Self::Prefix(prefix) => prefix.clone(),
+            Self::Keys => Bytes::new(),
+        }
+    }
+}
+
 /// The changes of the keys that start with a prefix.
 #[derive(Debug)]
 pub struct Watch {
     handle: ReplicaHandle,
-    prefix: Bytes,
+    subject: Subject,
     /// The first revision that has not been returned.
     next: LogIndex,
     /// `None` while the watch lags.
@@ -55,7 +73,7 @@ impl Watch {
     /// Watches from revision `next` on, which may be in the future.
     pub(crate) fn new(
         handle: ReplicaHandle,
-        prefix: Bytes,
+        subject: Subject,
         next: LogIndex,
     ) -> Result<Self, WatchError> {
         let count = &handle.replica.waiters.watches;
@@ -65,7 +83,7 @@ impl Watch {
         }
         Ok(Self {
             handle,
-            prefix,
+            subject,
             next,
             registration: None,
         })
@@ -76,8 +94,8 @@ impl Watch {
         self.next
     }
 
-    /// The next revisions, which may also contain changes of other keys. After a quiet period it
-    /// returns none, and the revision through which nothing has changed.
+    /// The next revisions, which may also contain changes of other keys, perhaps without their values.
+    /// After a quiet period it returns none, and the revision through which nothing has changed.
     ///
     /// # Errors
     ///
@@ -107,16 +125,17 @@ impl Watch {
     async fn catch_up(&mut self) -> Result<Option<Piece>, WatchError> {
         let replica = &self.handle.replica;
         let history = replica.engine.history();
-        let mut piece = self.handle.read_history(self.next, CHUNK_BYTES).await?;
+        let (prefix, subject) = (self.subject.prefix(), self.subject.clone());
+        let mut piece = (self.handle.read_history(self.next, CHUNK_BYTES, subject)).await?;
         if piece.revisions.is_empty() {
             self.next = self.next.max(piece.through.next());
-            let (from, queue) = ((&self.prefix, self.next), PushQueue::new(PushLimits::CALL));
+            let (from, queue) = ((&prefix, self.next), PushQueue::new(PushLimits::CALL));
             self.registration = replica.waiters.on_changes(from, history, queue);
             return Ok(None);
         }
         piece
             .revisions
-            .retain(|revision| concerns(revision, &self.prefix));
+            .retain(|revision| concerns(revision, &prefix));
         if piece.revisions.is_empty() {
             self.next = piece.through.next();
             return Ok(None);
@@ -162,10 +181,11 @@ impl ReplicaHandle {
         &self,
         from: LogIndex,
         bytes_max: usize,
+        subject: Subject,
     ) -> Result<Piece, HistoryGone> {
         let history = self.replica.engine.history();
         let piece = history.unresolved_since(from, bytes_max)?;
-        resolve(piece, &self.replica.blocking_permits.history_reads).await
+        resolve(piece, subject, &self.replica.blocking_permits.history_reads).await
     }
 }
 
@@ -186,12 +206,18 @@ pub(crate) async fn tell_watches(handle: ReplicaHandle) {
     waiters.deliver_changes(engine.history()).await;
 }
 
-/// Resolves a piece, on a blocking thread if it may be in the history file.
-async fn resolve(piece: UnresolvedPiece, threads: &Arc<Semaphore>) -> Result<Piece, HistoryGone> {
-    if !piece.is_stored() {
-        return piece.resolve();
-    }
-    run_blocking(threads, || piece.resolve()).await
+/// Resolves a piece, on a blocking thread if it may be in the history file or values must be built.
+async fn resolve(
+    piece: UnresolvedPiece,
+    subject: Subject,
+    threads: &Arc<Semaphore>,
+) -> Result<Piece, HistoryGone> {
+    let prefix = match subject {
+        Subject::Prefix(prefix) if piece.lacks_values() => Some(prefix),
+        _ if piece.is_stored() => None,
+        _ => return piece.resolve_under(None),
+    };
+    run_blocking(threads, move || piece.resolve_under(prefix.as_deref())).await
 }
 
 #[cfg(test)]
@@ -228,8 +254,14 @@ mod tests {
 
         let piece = |from| history.unresolved_since(from, usize::MAX).unwrap();
         let threads = Arc::new(Semaphore::new(1));
-        assert_eq!(resolve(piece(old), &threads).await, expected[0]);
+        assert_eq!(
+            resolve(piece(old), Subject::Keys, &threads).await,
+            expected[0]
+        );
         threads.close();
-        assert_eq!(resolve(piece(new), &threads).await, expected[1]);
+        assert_eq!(
+            resolve(piece(new), Subject::Keys, &threads).await,
+            expected[1]
+        );
     }
 }

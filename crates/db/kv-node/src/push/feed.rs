@@ -5,7 +5,6 @@
 
 use core::time::Duration;
 
-use bytes::Bytes;
 use kv_core::{Event, Revision};
 use push_core::{Kind, Message};
 use stdx::GroupId;
@@ -13,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::error::ReadError;
 use crate::node::handle::ReplicaHandle;
-use crate::node::watches::WatchError;
+use crate::node::watches::{Subject, WatchError};
 use crate::push::hub::Hub;
 use crate::shards::follow::{FollowError, Following};
 
@@ -72,7 +71,7 @@ pub(super) async fn until_following(home: &ReplicaHandle) -> Result<(), ReadErro
 
 /// Starts following all groups, after everything that has been acknowledged.
 pub(super) async fn begin(home: &ReplicaHandle) -> Result<Following, FollowError> {
-    Following::begin(home.clone(), Bytes::new(), None).await
+    Following::begin(home.clone(), Subject::Keys, None).await
 }
 
 async fn until_needed(hub: &Hub, wanted: bool) {

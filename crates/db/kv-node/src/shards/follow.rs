@@ -9,7 +9,6 @@ pub(crate) mod remote;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use bytes::Bytes;
 use kv_core::{Change, Piece, Revision};
 use shard_core::Configuration;
 use stdx::{GroupId, LogIndex};
@@ -19,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
-use crate::node::watches::{Watch, WatchError};
+use crate::node::watches::{Subject, Watch, WatchError};
 use crate::shards::backoff::Backoff;
 use remote::Question;
 
@@ -75,7 +74,7 @@ pub(crate) type Told = (GroupId, Result<Piece, FollowError>);
 #[derive(Debug)]
 pub struct Following {
     handle: ReplicaHandle,
-    prefix: Bytes,
+    subject: Subject,
     groups: BTreeMap<GroupId, Followed>,
     told: mpsc::Receiver<Told>,
     teller: mpsc::Sender<Told>,
@@ -160,13 +159,13 @@ impl Following {
     /// now.
     pub(crate) async fn begin(
         handle: ReplicaHandle,
-        prefix: Bytes,
+        subject: Subject,
         places: Option<Places>,
     ) -> Result<Self, FollowError> {
         let news = handle.node().shards.watch();
         let (teller, told) = mpsc::channel(1);
         let mut following = Self {
-            prefix,
+            subject,
             groups: BTreeMap::new(),
             told,
             teller,
@@ -217,14 +216,14 @@ impl Following {
         let mut backoff = Backoff::new(self.handle.node().config.leader_wait);
         let next = loop {
             if let Some(here) = self.handle.of_group(group) {
-                let watch = begin_here(here, self.prefix.clone(), from).await?;
+                let watch = begin_here(here, self.subject.clone(), from).await?;
                 let next = watch.place();
                 self.tellers.spawn(tell(group, watch, teller, asked));
                 break next;
             }
             let question = Question::Follow {
                 from,
-                prefix: self.prefix.clone(),
+                subject: self.subject.clone(),
             };
             match remote::ask(&self.handle, group, &question).await {
                 Ok((next, answers)) => {
@@ -397,7 +396,7 @@ fn ended(configuration: &Configuration) -> impl Iterator<Item = GroupId> {
 /// Starts watching a local replica, from a revision or from now.
 pub(crate) async fn begin_here(
     handle: ReplicaHandle,
-    prefix: Bytes,
+    subject: Subject,
     from: Option<LogIndex>,
 ) -> Result<Watch, FollowError> {
     handle.read_barrier().await?;
@@ -411,7 +410,7 @@ pub(crate) async fn begin_here(
     }
     let kept = handle.replica.engine.history().since(from, 0);
     kept.map_err(WatchError::from)?;
-    Ok(Watch::new(handle, prefix, from)?)
+    Ok(Watch::new(handle, subject, from)?)
 }
 
 /// Forwards a watch's changes, one batch per request.
@@ -439,7 +438,7 @@ pub(crate) async fn leaves_here(
     handle.read_barrier().await?;
     let left = Change::Left { shift };
     loop {
-        let batch = handle.read_history(from, BATCH_BYTES).await;
+        let batch = handle.read_history(from, BATCH_BYTES, Subject::Keys).await;
         let batch = batch.map_err(WatchError::from)?;
         let mut revisions = batch.revisions.iter();
         if revisions.any(|revision| Change::all(&revision.changes).any(|change| change == left)) {

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use crate::node::handle::ReplicaHandle;
-use crate::node::watches::{PROGRESS_PERIOD, WatchError};
+use crate::node::watches::{PROGRESS_PERIOD, Subject, WatchError};
 use crate::shards::follow::{FollowError, Told, begin_here, leaves_here};
 use crate::transport::frame::{
     FrameError, HEADER_BYTES, ITEM_BYTES_MAX, ItemBuilder, ItemReader, Kind, put_chunk, put_text,
@@ -28,6 +28,8 @@ use crate::transport::stream::{open, put_revisions, take_revisions};
 
 const FOLLOW: u8 = 1;
 const LEAVES: u8 = 2;
+/// Older releases treat it as `FOLLOW`.
+const FOLLOW_KEYS: u8 = 3;
 
 const GONE: u8 = 1;
 const TOO_MANY: u8 = 2;
@@ -43,7 +45,7 @@ pub(crate) enum Question {
     /// Its changes from a revision on, or from now on.
     Follow {
         from: Option<LogIndex>,
-        prefix: Bytes,
+        subject: Subject,
     },
     /// Whether slots leave it in a migration, at or after a revision.
     Leaves { from: LogIndex, shift: u64 },
@@ -106,10 +108,13 @@ async fn ask_one(
     let body = item.body();
     body.put_u64_le(group.get());
     match question {
-        Question::Follow { from, prefix } => {
-            body.put_u8(FOLLOW);
+        Question::Follow { from, subject } => {
+            body.put_u8(match subject {
+                Subject::Prefix(_) => FOLLOW,
+                Subject::Keys => FOLLOW_KEYS,
+            });
             body.put_u64_le(from.map_or(0, LogIndex::get));
-            put_chunk(body, prefix);
+            put_chunk(body, &subject.prefix());
         }
         Question::Leaves { from, shift } => {
             body.put_u8(LEAVES);
@@ -253,7 +258,11 @@ pub(crate) async fn answer_follow(
         }
         (_, Some(handle), _) => {
             let from = (from > LogIndex::ZERO).then_some(from);
-            match begin_here(handle.clone(), about, from).await {
+            let subject = match what {
+                FOLLOW_KEYS => Subject::Keys,
+                _ => Subject::Prefix(about),
+            };
+            match begin_here(handle.clone(), subject, from).await {
                 Ok(mut watch) => {
                     writer.write_all(&place(watch.place().get())).await?;
                     loop {
