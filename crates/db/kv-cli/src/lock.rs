@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use anyhow::{Context as _, Result};
@@ -16,8 +16,10 @@ use cli_base::{note, say};
 use kv::client::Client;
 use kv::lock::{Lock, LockOptions};
 use rustix::process::{
-    Pid, Signal, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
+    Pid, Signal, getpgrp, kill_process, kill_process_group, test_kill_process,
+    test_kill_process_group,
 };
+use rustix::termios::tcgetpgrp;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
@@ -151,7 +153,7 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
         }
         never = tell_who_holds(client, &args.name) => match never {},
     };
-    let Some(mut lock) = taken.map_err(|failed| unanswered(&failed))? else {
+    let Some(lock) = taken.map_err(|failed| unanswered(&failed))? else {
         note!(
             "the lock {:?} was not acquired within {}",
             args.name,
@@ -160,9 +162,9 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
         return Ok(LATE);
     };
     // A terminal sends Ctrl-C to its whole foreground process group, and only that group may read
-    // from it. Without a terminal the command gets its own process group, so that signals reach all
-    // its processes.
-    let group = if io::stdin().is_terminal() {
+    // from it, as a password prompt does whatever the standard input is. Elsewhere the command gets
+    // its own process group, so that signals reach all its processes.
+    let group = if io::stdin().is_terminal() || is_in_foreground() {
         Group::Shared
     } else {
         command.process_group(0);
@@ -185,23 +187,42 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
             return Ok(if is_missing { NOT_FOUND } else { NOT_RUN });
         }
     };
-    let mut running = Running { child, group };
+    supervise(Running { child, group }, lock, signals, args).await
+}
+
+/// Holds the lock until the command has ended, and ends the command if the lock is lost.
+async fn supervise(
+    mut running: Running,
+    mut lock: Lock,
+    mut signals: Signals,
+    args: &LockArgs,
+) -> Result<u8> {
+    let (grace, mut signalled) = (args.grace.0, None::<(Instant, Vec<Pid>)>);
     loop {
         tokio::select! {
             ended = running.child.wait() => {
+                // A shell exits before its children. Older ids may have been reused.
+                if let Some((_, ids)) = signalled.filter(|(at, _)| at.elapsed() < grace) {
+                    running.wait_for_all(ids, grace).await?;
+                }
                 free(lock).await;
                 return Ok(code_of(ended.context("cannot get the command's exit status")?));
             }
-            signal = signals.next() => running.pass_on(signal),
+            signal = signals.next() => signalled = Some((Instant::now(), running.pass_on(signal))),
             why = lock.lost() => {
                 // Printing can block, and the command must not outlive its lock.
-                let ended = running.end(args.grace.0).await;
+                let ended = running.wait_for_all(running.pass_on(Signal::TERM), grace).await;
                 note!("error: the lock {:?} is lost: {why}; the command was terminated", args.name);
                 ended?;
                 return Ok(TROUBLE);
             }
         }
     }
+}
+
+/// Whether this process belongs to the foreground process group of a terminal.
+fn is_in_foreground() -> bool {
+    fs::File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
 }
 
 /// Releases the lock. If that fails, it expires after its TTL.
@@ -254,25 +275,30 @@ impl Running {
         }
     }
 
-    /// Forwards a signal to the command.
-    fn pass_on(&self, signal: Signal) {
-        if self.group == Group::Shared && signal == Signal::INT {
-            // The terminal has already sent it the signal.
-            return;
-        }
-        self.signal(self.id().as_slice(), signal);
-    }
-
-    /// Terminates the command and the processes that it has started: `SIGTERM`, then `SIGKILL`
-    /// after `grace`.
-    async fn end(&mut self, grace: Duration) -> Result<()> {
-        let (mut ids, group) = (Vec::from_iter(self.id()), self.group);
-        if group == Group::Shared {
+    /// The ids that reach the command and the processes that it has started.
+    fn ids(&self) -> Vec<Pid> {
+        let mut ids = Vec::from_iter(self.id());
+        if self.group == Group::Shared {
             add_descendants(&mut ids);
         }
-        self.signal(&ids, Signal::TERM);
-        // A stopped process handles `SIGTERM` only after it is resumed.
+        ids
+    }
+
+    /// Forwards a signal to the command and its processes. Returns their ids.
+    fn pass_on(&self, signal: Signal) -> Vec<Pid> {
+        let ids = self.ids();
+        // Otherwise the terminal has already sent them the signal.
+        if self.group == Group::Own || signal != Signal::INT {
+            self.signal(&ids, signal);
+        }
+        // A stopped process handles a signal only after it is resumed.
         self.signal(&ids, Signal::CONT);
+        ids
+    }
+
+    /// Waits for the command and for signalled processes, and kills them after `grace`.
+    async fn wait_for_all(&mut self, mut ids: Vec<Pid>, grace: Duration) -> Result<()> {
+        let group = self.group;
         let all_ended = async {
             self.child.wait().await?;
             // A shell exits before its children, and only a parent is told of an exit.

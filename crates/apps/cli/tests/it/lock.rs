@@ -237,3 +237,19 @@ fn a_child_that_outlives_its_shell_is_killed_when_the_lock_is_lost() {
     assert_eq!(code, Some(125), "{errors}");
     cluster.stop();
 }
+
+#[test]
+fn a_signal_frees_the_lock_only_after_the_children_have_ended() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, shell) = start(directory.path());
+    // The child's cleanup outlasts its shell, and needs the lock.
+    let script = r#"(trap '"$KONTIKI" put cleanup done ; exit' TERM
+        touch began; sleep 600 & wait) & wait"#;
+    let holder = shell.spawn(&["lock", "l", "--grace", "20s", "--", "sh", "-c", script]);
+    shell.wait_for("began");
+    kill_process(pid(&holder), Signal::TERM).unwrap();
+    let (code, _, errors) = told(holder);
+    assert_eq!(code, Some(143), "{errors}");
+    assert_eq!(shell.run(&["get", "cleanup"]).1.trim(), "done", "{errors}");
+    cluster.stop();
+}
