@@ -28,6 +28,8 @@ pub struct Watch {
     gone: Gone,
     /// The last node had no leader. The timeout does not apply until one responds again.
     is_outage: bool,
+    /// A node has responded.
+    is_running: bool,
 }
 
 /// The consecutive calls that lacked the needed history.
@@ -99,6 +101,7 @@ impl Client {
             call: None,
             gone: Gone::default(),
             is_outage: false,
+            is_running: false,
         }
     }
 }
@@ -133,20 +136,21 @@ impl Watch {
                     let status = match timeout(SILENCE_MAX, stream.message()).await {
                         Ok(Ok(Some(answer))) => {
                             (self.gone.has_response, self.is_outage) = (true, false);
+                            self.is_running = true;
                             return Ok(self.take(answer));
                         }
                         Ok(Ok(None)) => Status::unavailable("the node ended the watch"),
                         Ok(Err(status)) => status,
                         Err(_) => Status::unavailable("the node stopped responding"),
                     };
-                    // A node with users first finds that it cannot confirm the permissions.
-                    let reason = reason::of_status(&status);
-                    self.is_outage |= reason == "NO_LEADER" || reason == "BEHIND";
                     let target = target.clone();
                     self.call = None;
                     (target, status)
                 }
             };
+            // A node with users first finds that it cannot confirm the permissions.
+            let reason = reason::of_status(&status);
+            self.is_outage |= self.is_running && (reason == "NO_LEADER" || reason == "BEHIND");
             let hopeless = match status.code() {
                 Code::OutOfRange => self.gone.add(status.message()) >= self.client.channels.count(),
                 Code::InvalidArgument
