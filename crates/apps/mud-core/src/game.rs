@@ -193,6 +193,10 @@ pub struct Game {
     last_talk: (u64, u64),
     /// The same slot for events in rooms.
     room_talk: u64,
+    /// The time of the last message that was handled from each slot of the other regions.
+    talks_heard: BTreeMap<String, u64>,
+    /// Their messages that were loaded before the game was opened, by slot.
+    early_talks: Vec<(String, Talk)>,
     /// The number of local writes per key that the store has not reported yet.
     unheard: BTreeMap<String, u32>,
     wakes: BTreeSet<(Instant, Wake)>,
@@ -301,6 +305,8 @@ impl Game {
             tickets: 0,
             last_talk: (0, 0),
             room_talk: 0,
+            talks_heard: BTreeMap::new(),
+            early_talks: Vec::new(),
             unheard: BTreeMap::new(),
             wakes: BTreeSet::new(),
             is_open: false,
@@ -327,7 +333,9 @@ impl Game {
         for name in names {
             self.lose(&name);
         }
+        let heard = self.rest.as_mut().and_then(|rest| rest.talks_heard.take());
         self.go_on_from_rest();
+        self.hear_early_talks(heard);
         self.reconcile();
         for at in 0..self.world.folk.len() {
             self.plan_stroll(at);

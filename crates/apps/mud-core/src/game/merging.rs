@@ -4,6 +4,7 @@
 //! that key are ignored: the local write either supersedes them or is reported to have lost.
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 
 use stdx::Instant;
 
@@ -236,6 +237,18 @@ impl Game {
         }
     }
 
+    /// Delivers the messages that arrived during a planned restart: those that the last run has not
+    /// `heard`. After a crash that is unknown, and none is delivered.
+    pub(super) fn hear_early_talks(&mut self, heard: Option<BTreeMap<String, u64>>) {
+        let mut talks = core::mem::take(&mut self.early_talks);
+        talks.sort_by_key(|(_, talk)| talk.at_ms);
+        let all = || talks.iter().map(|(id, talk)| (id.clone(), talk.at_ms));
+        self.talks_heard = heard.unwrap_or_else(|| all().collect());
+        for (id, talk) in talks {
+            self.hear(&id, Some(talk));
+        }
+    }
+
     /// Handles a message from another region.
     fn hear(&mut self, id: &str, talk: Option<Talk>) {
         let (region, slot) = id.split_once('/').unwrap_or((id, ""));
@@ -246,9 +259,16 @@ impl Game {
         {
             self.last_talk = self.last_talk.max((talk.at_ms, slot));
         }
-        let Some(talk) = talk.filter(|_| self.is_open && !is_ours) else {
+        let Some(talk) = talk.filter(|_| !is_ours) else {
             return;
         };
+        if !self.is_open {
+            return self.early_talks.push((id.to_owned(), talk));
+        }
+        // The store resends all records after it has dropped events.
+        if self.talks_heard.insert(id.to_owned(), talk.at_ms) == Some(talk.at_ms) {
+            return;
+        }
         let age = Duration::from_millis(self.now_ms().saturating_sub(talk.at_ms));
         let max = match talk.to {
             Audience::Room(_) => ROOM_TALK,

@@ -26,6 +26,8 @@ pub(super) struct Rest {
     offers: Vec<Offer>,
     /// The sign-in stage of each connection without a player.
     stages: BTreeMap<u64, Stage>,
+    /// See [`Game::talks_heard`]. Earlier releases do not save it.
+    pub(super) talks_heard: Option<BTreeMap<String, u64>>,
 }
 
 /// One player's state for the next run.
@@ -73,6 +75,7 @@ impl Game {
         }
         let mut rest = Rest {
             offers: core::mem::take(&mut self.offers).into_values().collect(),
+            talks_heard: Some(self.talks_heard.clone()),
             ..Rest::default()
         };
         let rounds = core::mem::take(&mut self.rounds);

@@ -148,3 +148,20 @@ fn a_restart_during_a_password_change_stores_no_password_and_asks_again() {
         );
     }
 }
+
+#[test]
+fn a_tell_from_another_region_arrives_once_across_a_planned_restart() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    for (at, name) in ["ann", "bob"].into_iter().enumerate() {
+        sign_up(&mut stage, name);
+        play(&mut stage, name, "quit");
+        sign_in(&mut stage, name, at);
+    }
+    play(&mut stage, "bob", "tell ann before");
+    stage.regions[0].game.rest(stage.now);
+    stage.settle();
+    play(&mut stage, "bob", "tell ann meanwhile");
+    let seen = stage.sees("ann", |stage| stage.hand_over(0, false));
+    let count = |word| seen.iter().filter(|line| line.contains(word)).count();
+    assert_eq!((count("before"), count("meanwhile")), (0, 1), "{seen:?}");
+}
