@@ -88,8 +88,10 @@ impl Game {
         let id: String = name.to_lowercase().chars().map(plain).take(24).collect();
         let id = id.trim_matches('-');
         let is_free = |id: &String| !self.rooms.contains_key(id) && !self.things.contains(id);
+        // Another region may build something of the same name at the same time.
+        let is_alone = self.regions.is_empty() && !self.topology.joins;
         let mut ids = (1..).map(|number| match number {
-            1 if !id.is_empty() => id.to_owned(),
+            1 if is_alone && !id.is_empty() => id.to_owned(),
             _ => format!("{id}-{}-{number}", self.region),
         });
         ids.find(is_free).unwrap_or_default()
