@@ -421,8 +421,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     ),
     command(
         &["changes"],
-        "changes",
-        "List the last changes of the world, with their numbers.",
+        "changes [NUMBER]",
+        "List ten changes of the world, from the last or from that number.",
         Topic::Build,
         Game::changes,
     ),

@@ -257,9 +257,16 @@ impl Game {
     }
 
     /// `changes`
-    pub(crate) fn changes(&mut self, who: &str, _: &str) {
+    pub(crate) fn changes(&mut self, who: &str, rest: &str) {
+        let earlier = rest
+            .parse()
+            .map_or(0, |first: usize| first.saturating_sub(1));
         let mut text = title("Changes, the last one first");
-        for (number, edit) in (1..).zip(self.edits.values().rev().take(CHANGES_SHOWN)) {
+        for (number, edit) in (1..)
+            .zip(self.edits.values().rev())
+            .skip(earlier)
+            .take(CHANGES_SHOWN)
+        {
             let ago = span(Duration::from_millis(
                 self.now_ms().saturating_sub(edit.at_ms),
             ));
@@ -278,11 +285,12 @@ impl Game {
 
     /// `undo`
     pub(crate) fn undo(&mut self, who: &str, rest: &str) {
-        let mut recent = self.edits.iter().rev().take(CHANGES_SHOWN);
-        let found = match rest.parse::<usize>() {
+        let mut recent = self.edits.iter().rev();
+        let found = match rest.trim_end_matches('.').parse::<usize>() {
             Ok(number) => number.checked_sub(1).and_then(|at| recent.nth(at)),
             // Skip edits that another region has overwritten.
-            Err(_) => recent.find(|(_, edit)| !edit.undone && self.stands(edit)),
+            Err(_) if rest.is_empty() => recent.find(|(_, edit)| !edit.undone && self.stands(edit)),
+            Err(_) => return self.tell(who, bad("Give the number of a change, or nothing.")),
         };
         let found = found.filter(|(_, edit)| !edit.undone);
         let Some((id, mut edit)) = found.map(|(id, edit)| (id.clone(), edit.clone())) else {
@@ -352,10 +360,14 @@ impl Game {
             }
             return;
         };
-        if let Some(now) = now
-            && made.is_some_and(|made| made.place != now.place)
-        {
-            was.place = now.place;
+        if let (Some(now), Some(made)) = (now, made) {
+            // It is also the serial number of the thing's last sale.
+            if made.respawn_ms != now.respawn_ms {
+                was.respawn_ms = now.respawn_ms;
+            }
+            if made.place != now.place {
+                was.place = now.place;
+            }
         }
         if let Place::Room(room) = &was.place
             && !self.rooms.contains_key(room)

@@ -341,3 +341,16 @@ fn contests_of_the_same_name_keep_their_own_schedules_across_a_restart() {
     stage.hand_over(0, true);
     assert_eq!(stage.answer("ann", "contests"), before);
 }
+
+#[test]
+fn undo_reaches_every_change_and_guesses_none() {
+    let mut stage = ann_in(INN);
+    for number in 0..12 {
+        play(&mut stage, "ann", &format!("describe Text {number}."));
+    }
+    expect(&mut stage, "ann", "changes 12", "12. Ann");
+    expect(&mut stage, "ann", "undo two", "Give the number");
+    expect(&mut stage, "ann", "undo 2.", "changed again since then");
+    let lines = format!("{}look", "undo;".repeat(12));
+    expect(&mut stage, "ann", &lines, "Two lines.");
+}
