@@ -21,6 +21,8 @@ const END_OF_RECORD: u8 = 239;
 pub(crate) const ECHO: u8 = 1;
 /// RFC 858.
 pub(crate) const SUPPRESS_GO_AHEAD: u8 = 3;
+/// RFC 860. After an interrupt, a client discards output until this request is answered.
+const TIMING_MARK: u8 = 6;
 /// RFC 1091, with MTTS: the third reply lists the client's capabilities.
 pub(crate) const TERMINAL_TYPE: u8 = 24;
 pub(crate) const EOR: u8 = 25;
@@ -225,7 +227,7 @@ impl Telnet {
         let (on, off) = if is_ours { (WILL, WONT) } else { (DO, DONT) };
         let before = known.get(&option).copied();
         if wants && !can {
-            if before != Some(false) {
+            if before != Some(false) || (verb, option) == (DO, TIMING_MARK) {
                 known.insert(option, false);
                 self.replies.extend([IAC, off, option]);
             }
@@ -326,6 +328,10 @@ pub(crate) fn escape(bytes: &[u8]) -> Vec<u8> {
 fn text_of(bytes: &[u8]) -> String {
     match core::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
+        // A long line may be cut inside a character.
+        Err(error) if error.error_len().is_none() && bytes.len() == LINE_MAX => {
+            text_of(&bytes[..error.valid_up_to()])
+        }
         Err(_) => bytes.iter().copied().map(char::from).collect(),
     }
 }
@@ -348,6 +354,20 @@ mod tests {
         let heard = telnet.take(b"one\r\ntwo\nthree\r\0four\r");
         assert_eq!(lines(heard), ["one", "two", "three", "four"]);
         assert_eq!(lines(telnet.take(b"\nlok\x08\x7fook\r\n")), ["look"]);
+    }
+
+    #[test]
+    fn every_timing_mark_is_answered() {
+        let mut telnet = Telnet::default();
+        telnet.take(&[IAC, DO, TIMING_MARK].repeat(2));
+        assert_eq!(telnet.replies, [IAC, WONT, TIMING_MARK].repeat(2));
+    }
+
+    #[test]
+    fn a_long_line_is_cut_between_characters() {
+        let text = |count| "\u{65e5}".repeat(count);
+        let heard = Telnet::default().take((text(LINE_MAX) + "\n").as_bytes());
+        assert_eq!(lines(heard), [text(LINE_MAX / 3)]);
     }
 
     #[test]

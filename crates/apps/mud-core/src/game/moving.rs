@@ -43,7 +43,8 @@ impl Game {
         };
         let way = exits
             .keys()
-            .find(|way| way.starts_with(&wanted))
+            // `north` is not short for `northwest`.
+            .find(|way| **way == wanted || step_of(&wanted).is_none() && way.starts_with(&wanted))
             .or_else(|| exits.iter().find(|(_, to)| leads(to)).map(|(way, _)| way));
         match way {
             Some(way) => self.walk(who, &way.clone()),
