@@ -152,7 +152,12 @@ fn product_key(row: &Row) -> Option<String> {
 
 /// Recognizes `WooCommerce`'s export, in whose Type column the values stay English.
 fn is_woocommerce(row: &Row) -> bool {
-    row.has(Column::Id) && row.has(Column::Published) && !row.has(Column::Handle)
+    // A list of books has a year there.
+    let is_flag = |text| is_one_of(text, &["1", "0", "-1", "2", "true", "false", "yes", "no"]);
+    row.has(Column::Id)
+        && row.has(Column::Published)
+        && row.get(Column::Published).is_none_or(is_flag)
+        && !row.has(Column::Handle)
 }
 
 fn has_type(row: &Row, name: &str) -> bool {
@@ -314,7 +319,7 @@ impl Reader<'_> {
             values.extend(self.text(column)?.filter(|it| *it != "Default Title"));
         }
         let values = values.join(", ");
-        let (product, option) = if !is_woocommerce(row) {
+        let (product, option) = if !is_woocommerce(row) || !row.has(Column::Type) {
             (name, &*values)
         } else if !has_type(row, "variation") {
             // A simple product's attributes only describe it.
@@ -456,11 +461,14 @@ impl Reader<'_> {
             }
             return parse(text).map(Some);
         }
-        if row
-            .get(Column::InStock)
-            .is_some_and(|it| is_one_of(it, &["0", "false", "no"]))
-        {
+        let in_stock = row.get(Column::InStock);
+        if in_stock.is_some_and(|it| is_one_of(it, &["0", "false", "no"])) {
             return Ok(Some(0));
+        }
+        // In a shop's export, or beside a quantity column, it is a flag.
+        let count = in_stock.filter(|_| !self.is_shop_export() && !row.has(Column::Quantity));
+        if let Some(count) = count.and_then(|text| cells::quantity(text).ok()) {
+            return Ok(Some(count));
         }
         if self.options.default_quantity.is_none() {
             // Shops leave the cell empty if they do not count stock. Elsewhere it is a mistake.

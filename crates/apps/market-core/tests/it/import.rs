@@ -382,3 +382,18 @@ fn an_export_is_read_back_verbatim_without_other_sellers_rows() {
         }
     }
 }
+
+#[test]
+fn headings_of_woocommerce_can_mean_something_else() {
+    for text in [
+        "ID,Title,Published,Price,Quantity\n1,Dune,1965,9.99,3",
+        "Name,Price,In stock\nDune,9.99,3",
+    ] {
+        let usual = import(&["name,price,quantity\nDune,9.99,3"]);
+        assert_eq!(
+            import(&[text]).lines().next(),
+            usual.lines().next(),
+            "{text}"
+        );
+    }
+}
