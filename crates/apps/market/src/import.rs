@@ -57,7 +57,16 @@ pub async fn run(
         ..ImportRequest::default()
     };
     let (mut calls, mut categories) = (JoinSet::new(), HashSet::new());
+    let mut may_rename = false;
     for variants in products(plan.entries) {
+        // A row with a SKU may rename an item, and a later row is matched by the new names.
+        let has_sku = |(_, it): &(Row, Entry)| it.sku.as_deref().is_some_and(|sku| !sku.is_empty());
+        if !variants.iter().all(has_sku) && core::mem::take(&mut may_rename) {
+            while let Some(done) = calls.join_next().await {
+                record(&mut report, done.expect(NO_PANIC))?;
+            }
+        }
+        may_rename |= variants.iter().any(has_sku);
         let names: Vec<_> = variants
             .iter()
             .map(|(_, it)| it.own_category.clone())
