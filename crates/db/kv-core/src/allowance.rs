@@ -9,30 +9,23 @@
 //! string, or copy or compute a collection, always run alone, and count what they write. `RESTORE`
 //! and the delivery of stream entries count an estimate for each element.
 
-use crate::batch::Rules;
-use crate::collections::Failure;
 use crate::limits::CREATED_BYTES_MAX;
-
-/// The error of a command that exceeds the allowance. It changes nothing.
-pub(crate) const EXCEEDED: Failure = Failure::fixed(
-    "ERR the writes of one transaction or log entry would create more than 1 GiB; send fewer at once",
-);
 
 /// The bytes that the rest of the current entry may create.
 #[derive(Clone, Copy, Debug, Eq)]
 pub(crate) struct Allowance {
-    /// The entry's rules.
-    pub(crate) rules: Rules,
+    /// The entry follows [`crate::batch::Rules::BoundedGrowth`].
+    pub(crate) is_bounded: bool,
     bytes: usize,
 }
 
 impl Allowance {
-    pub(crate) fn of(rules: Rules) -> Self {
-        let bytes = match rules >= Rules::BoundedGrowth {
+    pub(crate) const fn new(is_bounded: bool) -> Self {
+        let bytes = match is_bounded {
             true => CREATED_BYTES_MAX,
             false => usize::MAX,
         };
-        Self { rules, bytes }
+        Self { is_bounded, bytes }
     }
 
     pub(crate) const fn bytes(self) -> usize {
@@ -47,11 +40,11 @@ impl Allowance {
 /// No limit.
 impl Default for Allowance {
     fn default() -> Self {
-        Self::of(Rules::First)
+        Self::new(false)
     }
 }
 
-/// Every entry sets it anew, so it does not distinguish two states.
+/// Every entry resets it, so it does not distinguish two states.
 impl PartialEq for Allowance {
     fn eq(&self, _: &Self) -> bool {
         true

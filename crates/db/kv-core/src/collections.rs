@@ -51,11 +51,12 @@ mod streams;
 
 pub use self::blocking::parse_timeout;
 pub use self::call::Call;
-pub(crate) use self::call::{refusal, transact};
+pub(crate) use self::call::transact;
 pub use self::failure::{Done, Failure, integer, is};
 pub use self::head::{alarm_date_ms, is_whole};
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::{Args, KeySpec, Op, Run};
+pub(crate) use self::output::refusal;
 pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};
 pub use self::pages::is_reserved;
 pub(crate) use self::pages::{alarm_key, is_alarm};

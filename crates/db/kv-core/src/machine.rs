@@ -268,7 +268,7 @@ impl StateMachine {
         let mut commands = payload;
         let header = take_payload_header(&mut commands).map_err(ApplyError::Decode)?;
         self.time.advance(header.stamp);
-        self.allowance = Allowance::of(header.rules);
+        self.allowance = Allowance::new(header.rules >= Rules::BoundedGrowth);
         if header.rules >= Rules::Versions && self.versions.is_none() {
             let peak = table.version_max().map_err(ApplyError::Table)?;
             self.versions = Some(Versions::since(peak));

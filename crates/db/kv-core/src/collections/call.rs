@@ -9,7 +9,7 @@ use self::data::{Arguments, SHORT_MAX};
 use super::failure::{Done, Failure};
 use super::keyspace::{Keyspace, Writes};
 use super::op::{Args, KeySpec, Op};
-use super::output::Output;
+use super::output::{Output, refusal};
 use crate::database::split;
 use crate::execution::Execution;
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
@@ -238,16 +238,6 @@ fn run(
     let mut keyspace = Keyspace::new(records);
     work(&mut keyspace)?;
     keyspace.commit()
-}
-
-pub(crate) fn refusal(failure: Failure) -> Reply {
-    let mut out = Output::new(true);
-    match failure {
-        Failure::Reply(error) => return Reply::Error(error),
-        Failure::Text(text) => out.error(&text),
-        Failure::Storage => out.error("ERR storage failed"),
-    }
-    out.finish()
 }
 
 /// Keeps the storage's error aside, so that commands are compiled once, for all kinds of storage.

@@ -297,3 +297,14 @@ pub fn take_token<'a>(input: &mut &'a [u8]) -> Option<Token<'a>> {
         }
     })
 }
+
+/// The reply of a command that has failed.
+pub(crate) fn refusal(failure: Failure) -> Reply {
+    let mut out = Output::new(true);
+    match failure {
+        Failure::Reply(error) => return Reply::Error(error),
+        Failure::Text(text) => out.error(&text),
+        Failure::Storage => out.error("ERR storage failed"),
+    }
+    out.finish()
+}

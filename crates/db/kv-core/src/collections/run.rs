@@ -6,9 +6,9 @@
 
 use smallvec::SmallVec;
 
-use super::call::{refusal, transact};
+use super::call::transact;
 use super::failure::Failure;
-use super::output::Output;
+use super::output::{Output, refusal};
 use super::{Call, Keyspace, is_reserved};
 use crate::command::Command;
 use crate::execution::Execution;

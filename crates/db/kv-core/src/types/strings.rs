@@ -2,8 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::allowance::EXCEEDED;
-use crate::collections::refusal;
+use crate::collections::{Failure, refusal};
 use crate::command::{AppendReturning, Command, Put, Returning};
 use crate::execution::{Execution, NewDeadline, copy_if, integer, refuse, string};
 use crate::extended::Extended;
@@ -402,7 +401,7 @@ impl<T: Table> Execution<'_, T> {
         };
         let padding = (end - value.len()).saturating_sub(old.len());
         if padding > self.allowance.bytes() {
-            return Ok(refusal(EXCEEDED));
+            return Ok(refusal(Failure::CREATES_TOO_MUCH));
         }
         self.allowance.spend(padding);
         match meta {

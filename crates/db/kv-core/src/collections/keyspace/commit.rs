@@ -3,7 +3,6 @@
 use smallvec::SmallVec;
 
 use super::{Event, Key, Keyspace, StringPatch, Value};
-use crate::allowance::EXCEEDED;
 use crate::changes::Change;
 use crate::collections::buffer::Buffer;
 use crate::collections::failure::{Done, Failure};
@@ -39,7 +38,7 @@ impl<'k> Keyspace<'k> {
     pub(crate) fn commit(mut self) -> Result<Writes, Failure> {
         let created_bytes = self.created_bytes();
         if created_bytes > 0 && created_bytes > self.pages.records.allowance() {
-            return Err(EXCEEDED);
+            return Err(Failure::CREATES_TOO_MUCH);
         }
         let (mut keys, is_run) = (SmallVec::new(), !self.run_writes.is_empty());
         for entry in self.entries.iter_mut().filter(|it| it.is_dirty || is_run) {
@@ -78,7 +77,7 @@ impl<'k> Keyspace<'k> {
     pub(in crate::collections) fn charge(&mut self, bytes: usize) -> Done {
         self.charged_bytes += bytes;
         match self.charged_bytes > self.pages.records.allowance() {
-            true => Err(EXCEEDED),
+            true => Err(Failure::CREATES_TOO_MUCH),
             false => Ok(()),
         }
     }
