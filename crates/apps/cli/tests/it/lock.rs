@@ -244,7 +244,7 @@ fn a_signal_frees_the_lock_only_after_the_children_have_ended() {
     let (cluster, shell) = start(directory.path());
     // The child's cleanup outlasts its shell, and needs the lock.
     let script = r#"(trap '"$KONTIKI" put cleanup done ; exit' TERM
-        touch began; sleep 600 & wait) & wait"#;
+        sleep 600 & touch began; wait) & wait"#;
     let holder = shell.spawn(&["lock", "l", "--grace", "20s", "--", "sh", "-c", script]);
     shell.wait_for("began");
     kill_process(pid(&holder), Signal::TERM).unwrap();
