@@ -87,7 +87,7 @@ pub(crate) struct Worker {
     /// Contact with the home group's leader.
     contact: Contact,
     frames: BTreeMap<NodeId, FrameBuilder>,
-    keepalive: Arc<Keepalive>,
+    pub(super) keepalive: Arc<Keepalive>,
     status_due: Instant,
     /// Something may have changed since the status was published.
     outdated: bool,

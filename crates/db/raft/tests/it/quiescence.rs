@@ -83,6 +83,35 @@ fn a_group_that_quiesces_has_no_timer_and_no_lease() {
 }
 
 #[test]
+fn a_reply_from_before_the_quiescence_wakes_no_leader_but_keeps_one_in_office() {
+    let mut cluster = three();
+    cluster.advance(IDLE + BEAT);
+    cluster.skip(BEAT);
+    cluster.input(id(1), Raft::on_timeout);
+    let mut reply = None;
+    while let Some(next) = cluster.wire.front() {
+        if next.from == id(2) {
+            reply = next.message.keepalive();
+        }
+        cluster.deliver_one();
+    }
+    assert!(is_quiesced(&mut cluster, &[2, 3]));
+    let (mut leader, reply) = (cluster.raft(id(1)).clone(), reply.unwrap());
+    let mut now = cluster.clock(id(1)).after(IDLE);
+    leader.on_message(now, id(2), reply.clone());
+    assert!(leader.is_quiesced());
+    leader.stir(now);
+    let end = now.after(config().election_timeout_max * 3);
+    while now < end {
+        now = now.after(BEAT);
+        leader.on_message(now, id(2), reply.clone());
+        leader.on_timeout(now);
+        assert_eq!(leader.role(), RoleKind::Leader);
+        assert!(leader.lease_until().is_none_or(|until| until < now));
+    }
+}
+
+#[test]
 fn a_leader_quiesces_only_when_nothing_was_wanted_for_long() {
     let mut cluster = three();
     cluster.advance(IDLE);

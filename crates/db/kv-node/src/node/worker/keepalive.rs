@@ -32,10 +32,10 @@ const TURN_MAX: Duration = Duration::from_secs(60);
 
 /// What the Raft thread has sent, and since when it is busy.
 #[derive(Debug, Default)]
-pub(super) struct Keepalive {
+pub(in crate::node) struct Keepalive {
     /// The start of the current turn in nanoseconds of the node's clock; zero between turns.
     turn: AtomicU64,
-    /// The last message of each active group to each peer.
+    /// The last message of each group to each peer. A quiesced leader has none.
     messages: Mutex<BTreeMap<GroupId, BTreeMap<NodeId, Message>>>,
     /// The last node heartbeat, which stands for the quiesced groups.
     heartbeat: Mutex<Option<NodeHeartbeat>>,
@@ -64,8 +64,8 @@ impl Keepalive {
         *self.heartbeat.lock() = Some(heartbeat);
     }
 
-    /// A group has quiesced or has another leader, so its messages are outdated.
-    pub(super) fn forget(&self, group: GroupId) {
+    /// A replica's messages are outdated: it is a quiesced leader, has another leader, or has left.
+    pub(in crate::node) fn forget(&self, group: GroupId) {
         self.messages.lock().remove(&group);
     }
 

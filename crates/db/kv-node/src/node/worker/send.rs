@@ -19,7 +19,8 @@ impl Worker {
                     self.transport.send(envelope.to, item);
                 }
             }
-            if group.raft.is_quiesced() {
+            // A follower keeps its last reply: the leader may wake while this node is busy.
+            if group.raft.is_quiesced() && group.is_leader() {
                 self.keepalive.forget(group.id);
             }
             while let Some((to, message)) = group.raft.poll_read_lease_message() {
