@@ -553,7 +553,7 @@ impl Configuration {
     }
 
     /// Assigns every slot to its current owner, and aborts all migrations that are not passing.
-    /// `None` if no slot has to move.
+    /// A group that was leaving is active again if it keeps slots. `None` if no slot has to move.
     #[must_use]
     pub fn stay(&self) -> Option<Self> {
         if self.is_settled() {
@@ -562,6 +562,9 @@ impl Configuration {
         let mut next = self.next();
         next.handovers.retain(|it| it.passes);
         next.wanted = next.expected().unwrap_or_else(|| next.clone()).held;
+        for (id, group) in &mut next.groups {
+            group.takes_part |= next.wanted.groups().any(|it| it == *id);
+        }
         Some(next)
     }
 }

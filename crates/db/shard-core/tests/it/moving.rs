@@ -111,6 +111,14 @@ fn a_change_of_mind_leaves_everything_where_it_is() {
     assert_eq!(stays.stay(), None);
 }
 
+#[test]
+fn a_group_whose_leave_is_cancelled_is_active_again() {
+    let both = super::load::settled(two());
+    let stays = both.leave(group(2)).unwrap().stay().unwrap();
+    assert_eq!(stays.groups, both.groups);
+    assert!(!stays.leave(group(2)).unwrap().is_settled());
+}
+
 /// The migration's leader may be gone, and its successor would find nothing to do.
 #[test]
 fn an_obsolete_migration_is_cancelled() {
