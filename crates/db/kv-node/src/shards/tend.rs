@@ -166,7 +166,9 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
 async fn lead_once(handle: &ReplicaHandle, home: &ReplicaHandle) -> Result<bool, ShardError> {
     // Nothing else depends on these two.
     let (adopted, announced) = tokio::join!(adopt_rules(handle, home), announce(handle));
-    if change_members(handle).await? || handle.is_sharded() && tend_once(handle).await? {
+    // The last group to leave must still drop its records once the cluster is no longer sharded.
+    let migrates = handle.is_sharded() || handle.replica.group != HOME_GROUP;
+    if change_members(handle).await? || migrates && tend_once(handle).await? {
         return Ok(true);
     }
     Ok(adopted? || announced?)

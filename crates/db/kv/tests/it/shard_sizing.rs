@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kv::node::Handle;
+use kv::node::{Handle, NodeStatus};
 use kv::shards::{Configuration, Sizing};
 use kv_core::{Batch, Command};
 use shard_core::Homes;
@@ -153,4 +153,17 @@ async fn a_leader_leaves_its_group_while_another_replica_is_down() {
     cluster.leader().await;
     let other = if leader() == Some(n(2)) { n(3) } else { n(2) };
     place(&handle, group(2), &[n(1), other, n(4)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_group_that_leaves_drops_its_records() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    for number in 0..KEYS {
+        set(&handle, &key(number), "v").await;
+    }
+    change(&handle, |it| it.leave(group(2))).await;
+    let is_stored_once = |nodes: &[NodeStatus]| nodes[0].data.keys == KEYS as u64;
+    cluster.until("the copies are gone", is_stored_once).await;
 }
