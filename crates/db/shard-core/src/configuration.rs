@@ -188,6 +188,21 @@ impl Configuration {
         self.wanted.ranges_of_each()
     }
 
+    /// Whether both result from the same administrative change, however far it has been carried out.
+    #[must_use]
+    pub fn is_same_change(&self, other: &Self) -> bool {
+        let chosen = |it: &Self| -> Vec<_> {
+            // The nodes of the home group follow the membership.
+            let nodes = |id, group: &Group| (id != HOME).then(|| group.nodes.clone());
+            let groups = it.groups.iter();
+            (groups.map(|(id, group)| (*id, group.takes_part, nodes(*id, group)))).collect()
+        };
+        (self.number, self.by_load) == (other.number, other.by_load)
+            && (&self.wanted, &self.sizing) == (&other.wanted, &other.sizing)
+            && self.drained == other.drained
+            && chosen(self) == chosen(other)
+    }
+
     /// Whether every slot is owned by its assigned group.
     #[must_use]
     pub fn is_settled(&self) -> bool {

@@ -130,6 +130,13 @@ impl ReplicaHandle {
             // The stored records show whether the write took effect.
             Err(ShardError::Execute(ExecuteError::Unknown)) => {
                 let system = self.certain_records().await?;
+                if next.number != present.configuration.number {
+                    // The groups may have rewritten the record since, to carry out the change.
+                    let latest = read(&system).map(|it| it.configuration);
+                    let stored = (latest.filter(|it| it.number == next.number))
+                        .or_else(|| Configuration::replaced(&system, next.number));
+                    return Ok(stored.is_some_and(|it| it.is_same_change(next)));
+                }
                 let mut records = records.iter();
                 Ok(records.all(|(name, value)| {
                     system.get(name).map(|record| &record.value) == value.as_ref()

@@ -112,6 +112,16 @@ fn a_change_of_mind_leaves_everything_where_it_is() {
 }
 
 #[test]
+fn a_change_is_recognized_after_its_migrations() {
+    let both = super::load::settled(two());
+    let left = both.leave(group(2)).unwrap();
+    assert!(super::load::settled(left.clone()).is_same_change(&left));
+    for other in [both.balance(), both.leave(group(1)).unwrap(), both] {
+        assert!(!other.is_same_change(&left));
+    }
+}
+
+#[test]
 fn a_group_whose_leave_is_cancelled_is_active_again() {
     let both = super::load::settled(two());
     let stays = both.leave(group(2)).unwrap().stay().unwrap();
