@@ -33,6 +33,7 @@ mod owners;
 mod places;
 mod progress;
 mod records;
+mod relief;
 mod router;
 mod sizing;
 
@@ -48,5 +49,6 @@ pub use load::Loads;
 pub use migration::{DROPPED_MAX, Hands, Outcome, hand_over};
 pub use places::Homes;
 pub use progress::{Journey, Progress};
+pub use relief::Relief;
 pub use router::{Order, Router, anchor, route, route_shared, safe_to_retry, shareable_groups};
 pub use sizing::{Sizing, Trend};

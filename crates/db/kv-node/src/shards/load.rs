@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use kv_core::{SLOT_COUNT, SystemChange};
-use shard_core::{CONTROLLER, Configuration, Loads, Trend};
+use shard_core::{CONTROLLER, Configuration, Loads, Relief, Trend};
 use tokio::time::sleep;
 
 use super::ShardError;
@@ -79,6 +79,7 @@ struct Watch {
     /// The version of each node's last report. A node without a newer one counts as gone.
     heard: BTreeMap<Vec<u8>, u64>,
     trend: Trend,
+    relief: Relief,
 }
 
 impl Watch {
@@ -92,7 +93,7 @@ impl Watch {
             announce(&present, next);
         }
         let Some(next) = resized.or_else(|| {
-            let next = present.relieve(&loads)?;
+            let next = self.relief.look(&present, &loads)?;
             let count = next.unsettled().len();
             tracing::info!("migrating {count} slots: the load of the groups is unbalanced");
             Some(next)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use kv_core::SLOT_COUNT;
-use shard_core::{Configuration, Loads};
+use shard_core::{Configuration, Loads, Relief};
 use stdx::{GroupId, NodeId, Prng};
 
 use super::controller::group;
@@ -78,6 +78,41 @@ fn too_little_says_nothing_and_data_counts_as_well() {
     let next = two.relieve(&loads).unwrap();
     let share = next.wanted_of(group(1)).len();
     assert!((5_000..6_500).contains(&share), "{share} slots");
+}
+
+/// The rounds, of twenty, in which slots with these sizes and request rates move.
+fn moves(
+    relief: &mut Relief,
+    present: &mut Configuration,
+    (sizes, requests): (&[u64], &[u64]),
+) -> Vec<u32> {
+    let mut is_moved = || {
+        let mut bytes = BTreeMap::from([(group(1), 0), (group(2), 0)]);
+        bytes.extend(carried(present, sizes));
+        let next = relief.look(present, &Loads::new(requests, bytes));
+        next.map(|next| *present = settled(next)).is_some()
+    };
+    (0..20).filter(|_| is_moved()).collect()
+}
+
+#[test]
+fn one_huge_slot_does_not_move_back_and_forth() {
+    let slots = usize::from(SLOT_COUNT);
+    for (slot, rate) in [(16_236, 0), (16_236, 10), (8_000, 0), (3, 0), (3, 10)] {
+        let (mut relief, mut present) = (Relief::default(), settled(groups(2)));
+        let (mut sizes, requests) = (vec![0; slots], vec![rate; slots]);
+        sizes[slot] = 300 << 20;
+        let rounds = moves(&mut relief, &mut present, (&sizes, &requests));
+        assert!(
+            rounds.iter().all(|it| *it < 3),
+            "{slot}, {rate}: {rounds:?}"
+        );
+        // Other data is balanced again once it outweighs that slot.
+        for slot in present.wanted_of(group(1)).iter() {
+            sizes[usize::from(slot)] = 1 << 20;
+        }
+        assert!(!moves(&mut relief, &mut present, (&sizes, &requests)).is_empty());
+    }
 }
 
 /// A steady but noisy load is balanced within a few steps, and then nothing moves.
