@@ -4,7 +4,7 @@
 //! meanwhile. So beyond [`ATOMIC_KEYS_MAX`] keys, `FLUSHDB` deletes in batches, and whatever must
 //! be atomic is refused.
 
-use kv_core::database::{qualify_pattern, split};
+use kv_core::database::{Counts, qualify_pattern, split};
 use kv_core::{Batch, Command, DatabaseCommand, ListPage, Reply};
 use kv_node::api::Database;
 
@@ -28,12 +28,48 @@ pub(crate) async fn check_transaction(
     database: &Database,
     commands: &Batch,
 ) -> Result<(), CommandError> {
-    for (command, _) in changes_in(commands) {
-        if is_too_slow(database, command).await? {
-            return Err(TOO_MANY_KEYS);
-        }
+    let changes = i64::try_from(changes_in(commands).len()).unwrap_or(i64::MAX);
+    if count(database, None).await?.saturating_mul(changes) <= ATOMIC_KEYS_MAX {
+        return Ok(());
     }
-    Ok(())
+    let mut counts = Counts::default();
+    for (number, keys) in (0..).zip(&mut counts) {
+        *keys = count(database, Some(number)).await?.unsigned_abs();
+    }
+    match visited_keys(counts, commands) > ATOMIC_KEYS_MAX.unsigned_abs() {
+        true => Err(TOO_MANY_KEYS),
+        false => Ok(()),
+    }
+}
+
+/// The keys that the linear commands of a transaction visit together, given the keys of each
+/// database before it. Of the keys that it creates, only the first in a database is counted.
+fn visited_keys(mut counts: Counts, commands: &Batch) -> u64 {
+    let mut visited = 0;
+    for (mut command, _) in commands.each() {
+        let total = counts.iter().sum::<u64>();
+        let is_linear = match command.unwrapped() {
+            Command::Database(DatabaseCommand::Flush(number)) => {
+                let keys = core::mem::take(&mut counts[usize::from(*number)]);
+                keys > 0 && keys < total
+            }
+            Command::Database(DatabaseCommand::Swap(a, b)) => {
+                let (a, b) = (usize::from(*a), usize::from(*b));
+                counts.swap(a, b);
+                a != b && counts[a] + counts[b] > 0
+            }
+            other if other.is_read_only() => false,
+            other => {
+                other.for_each_key(&mut |key| {
+                    let keys = &mut counts[usize::from(split(key).0)];
+                    *keys = (*keys).max(1);
+                });
+                false
+            }
+        };
+        visited += if is_linear { total } else { 0 };
+    }
+    visited
 }
 
 /// Takes a batch of one command. Runs or refuses it if it is too slow for one log entry; otherwise

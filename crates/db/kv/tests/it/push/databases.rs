@@ -35,6 +35,13 @@ async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
             "OK"
         );
     }
+    // Each would be allowed without its first command.
+    for commands in ["SWAPDB 0 1 \n SWAPDB 0 1", "MOVE 0:0 1 \n FLUSHDB"] {
+        client.send(&format!("MULTI \n {commands}")).await;
+        client.expect(&["OK", "QUEUED", "QUEUED"]).await;
+        let reply = client.call("EXEC").await;
+        assert!(reply.contains("limited to 50,000 keys"), "{reply}");
+    }
     client.send("SELECT 1 \n SET a 1 \n RPUSH list 1").await;
     client.expect(&["OK", "OK", "1"]).await;
     client.send("MULTI \n FLUSHDB").await;
