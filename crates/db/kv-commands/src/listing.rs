@@ -352,7 +352,10 @@ impl Walk {
         let is_wanted = match self.listing.goal {
             Goal::Count | Goal::CountInSlot { .. } => false,
             Goal::Keys | Goal::RandomKey => true,
-            Goal::Page { cursor, .. } => slot_of_cursor(cursor).is_some_and(|first| slot >= first),
+            // A scan begins at the cursor, whereas one read returns all keys.
+            Goal::Page { cursor, .. } => {
+                self.is_scanning || slot_of_cursor(cursor).is_some_and(|first| slot >= first)
+            }
             Goal::KeysInSlot { count_max, .. } => self.keys.len() < count_max,
         };
         if is_wanted && is_visible(bare) {

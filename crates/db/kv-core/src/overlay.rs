@@ -218,6 +218,14 @@ impl Overlay {
         written.map(move |it| (&it.key, kind(it), it.read_version != 0))
     }
 
+    /// The item of [`Self::written_keys`] for one key, if it has one.
+    #[must_use]
+    pub fn written_key(&self, key: &[u8]) -> Option<(Option<Kind>, bool)> {
+        let entry = &self.entries[*self.positions.get(key)?];
+        let kind = entry.record.as_ref().map(|(meta, _)| meta.kind);
+        (entry.is_dirty && entry.anchor.is_none()).then_some((kind, entry.read_version != 0))
+    }
+
     /// The read whose reply [`Self::preload`] takes.
     #[must_use]
     pub const fn fetch(key: &[u8]) -> Command<'_> {

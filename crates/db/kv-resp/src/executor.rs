@@ -10,6 +10,7 @@
 mod functions;
 mod host;
 mod job;
+mod listing;
 mod outages;
 mod registry;
 mod round;

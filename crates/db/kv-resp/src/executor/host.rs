@@ -1,6 +1,5 @@
 //! Runs Redis commands on an overlay, for `redis.call` and for transactions.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -10,10 +9,8 @@ use kv_commands::{
     Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, write_reply,
 };
 use kv_core::collections::Op;
-use kv_core::database::split;
 use kv_core::overlay::{Interrupt, Overlay, Source};
-use kv_core::view::key_only;
-use kv_core::{Batch, Reply, ReplyError, SlotSet, glob_match};
+use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::LocalReads;
 use kv_node::push::{Kind, Message};
 use kv_script::Abort;
@@ -22,6 +19,7 @@ use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
 
 use super::Caller;
+use super::listing::add_writes;
 use crate::commands::check_channel;
 use crate::connection::{allows, explain};
 use crate::error::CommandError;
@@ -84,6 +82,20 @@ impl Node {
     fn read_anywhere(&self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
         let database = self.frontend.handle.database();
         self.runtime.block_on(read(database, command, None))
+    }
+
+    /// Runs one read of a listing. A scan takes many, so those use this node's replica if it has
+    /// all slots.
+    fn read_listing(&self, command: &kv_core::Command<'_>, name: &str) -> Result<Reply, Stop> {
+        use kv_core::Command::{Scan, Transaction};
+        let view = matches!(command, Scan { .. } | Transaction(_))
+            .then(|| self.frontend.handle.database().view())
+            .filter(engine::ReadView::has_all_slots);
+        let answer = view.map(|it| it.answer(command)).transpose();
+        match answer.map_err(CommandError::storage)?.flatten() {
+            Some(Reply::Error(_)) | None => self.read_all(command, name),
+            Some(reply) => Ok(reply),
+        }
     }
 
     /// Reads all groups. Only a reply that is too large is an error of the listing itself.
@@ -303,44 +315,21 @@ impl Host {
     /// A group that cannot answer stops the work: its error says that nothing was executed.
     fn list(&self, listing: Listing, name: &str, out: &mut Encoder<'_>) -> Ran {
         let listing = listing.in_database(self.database);
-        let mut walk = listing.walk(SlotSet::all(), Method::OneRead, random::number());
-        let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
-        let mut reply = self.node().read_all(&read, name)?;
-        let written = self.overlay.written_keys();
-        let written = written.filter(|it| split(it.0).0 == self.database);
-        match &mut reply {
-            Reply::Listing(page) => {
-                let written = written.map(|(key, kind, _)| (key, kind));
-                let written: BTreeMap<_, _> = written.collect();
-                page.items.retain(|item| !written.contains_key(&item.key));
-                // The walk itself matches the keys of other reads.
-                let matches = |key: &[u8]| match read {
-                    kv_core::Command::Keys { pattern } => {
-                        pattern == b"*" || glob_match(pattern, key)
-                    }
-                    _ => true,
-                };
-                for (key, kind) in written {
-                    if let Some(kind) = kind.filter(|_| matches(key)) {
-                        let mut item = key_only(key.clone());
-                        item.meta.kind = kind;
-                        page.items.push(item);
-                    }
-                }
-            }
-            Reply::Integer(count) => {
-                let changes = written.map(|(_, is, was)| i64::from(is.is_some()) - i64::from(was));
-                *count += changes.sum::<i64>();
-            }
-            _ => {}
-        }
+        let mut walk = listing.walk(SlotSet::all(), Method::Any, random::number());
         let permissions = self.node().frontend.handle.admission().permissions();
         let is_visible = permissions.listable(self.caller().user.as_deref(), name);
-        if let Err(error) = walk.feed(&reply, &is_visible) {
-            return Ok(Err(error));
+        loop {
+            let Some(read) = walk.next_read() else {
+                walk.write(out);
+                return Ok(Ok(()));
+            };
+            let mut reply = self.node().read_listing(&read, name)?;
+            add_writes(&self.overlay, self.database, &read, &mut reply);
+            drop(read);
+            if let Err(error) = walk.feed(&reply, &is_visible) {
+                return Ok(Err(error));
+            }
         }
-        walk.write(out);
-        Ok(Ok(()))
     }
 
     /// A script's request with the keys of the selected database; `None` if it stays as it is.

@@ -25,6 +25,27 @@ async fn info_counts_each_database_without_hidden_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_deletes_by_pattern_page_by_page() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    // One page of them all would be too long for `unpack`.
+    let pairs: Vec<_> = (0..9_000).map(|key| format!("k{key} v")).collect();
+    let write = format!("MSET other v {}", pairs.join(" "));
+    assert_eq!(client.retry(&write).await, "OK");
+    let script = "redis.call('del', 'k1', 'k2') redis.call('sadd', 'k2', 1)
+        for key = 1, 20 do redis.call('set', 'knew' .. key, 1) end
+        local cursor, count = '0', 0
+        repeat
+          local page = redis.call('scan', cursor, 'match', 'k*', 'count', 500, 'type', 'string')
+          cursor, count = page[1], count + redis.call('del', 'none', unpack(page[2]))
+        until cursor == '0'
+        return count";
+    client.send_words(&["EVAL", script, "0"]).await;
+    assert_eq!(client.next().await, "9018");
+    assert_eq!(client.call("DBSIZE").await, "2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
     let site = Site::of(1).await;
     let mut client = site.connect(n(1)).await;
@@ -34,13 +55,6 @@ async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
             client.retry(&format!("MSET {}", pairs.join(" "))).await,
             "OK"
         );
-    }
-    // Each would be allowed without its first command.
-    for commands in ["SWAPDB 0 1 \n SWAPDB 0 1", "MOVE 0:0 1 \n FLUSHDB"] {
-        client.send(&format!("MULTI \n {commands}")).await;
-        client.expect(&["OK", "QUEUED", "QUEUED"]).await;
-        let reply = client.call("EXEC").await;
-        assert!(reply.contains("limited to 50,000 keys"), "{reply}");
     }
     client.send("SELECT 1 \n SET a 1 \n RPUSH list 1").await;
     client.expect(&["OK", "OK", "1"]).await;
@@ -54,4 +68,18 @@ async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
     client.send(lines).await;
     let replies = ["OK", "2", "OK", "OK", "1", "OK", "50000"];
     client.expect(&replies).await;
+    client.send("SELECT 1 \n DEL b \n SELECT 0").await;
+    client.expect(&["OK", "1", "OK"]).await;
+    // Each would be allowed without its first command.
+    for (commands, key) in [
+        ("SWAPDB 0 1 \n SWAPDB 0 1", "0:0"),
+        ("MOVE 0:0 1 \n FLUSHDB", "another"),
+    ] {
+        client
+            .send(&format!("SET {key} v \n MULTI \n {commands}"))
+            .await;
+        client.expect(&["OK", "OK", "QUEUED", "QUEUED"]).await;
+        let reply = client.call("EXEC").await;
+        assert!(reply.contains("limited to 50,000 keys"), "{reply}");
+    }
 }

@@ -1,0 +1,52 @@
+//! Shows the uncommitted writes of an overlay in the replies to a listing's reads.
+
+use bytes::Bytes;
+use kv_core::database::split;
+use kv_core::overlay::Overlay;
+use kv_core::view::key_only;
+use kv_core::{Command, Reply, glob_match};
+
+/// Corrects the reply to one read of a [`kv_commands::Walk`] in a database.
+pub(super) fn add_writes(overlay: &Overlay, database: u8, read: &Command<'_>, reply: &mut Reply) {
+    let written = || (overlay.written_keys()).filter(|it| split(it.0).0 == database);
+    let parts = match reply {
+        Reply::Transaction(done) => &mut done.replies[..],
+        reply => core::slice::from_mut(reply),
+    };
+    let (is_last, page) = match (read, parts) {
+        (Command::Transaction(looks), replies) => return set_types(overlay, &looks.then, replies),
+        (_, [Reply::Integer(count)]) => {
+            let changes = written().map(|(_, is, was)| i64::from(is.is_some()) - i64::from(was));
+            *count += changes.sum::<i64>();
+            return;
+        }
+        (_, [Reply::Version(next), Reply::Listing(page)]) => (*next == 0, page),
+        (_, [Reply::Listing(page)]) => (true, page),
+        _ => return,
+    };
+    let stays = |key: &[u8]| (overlay.written_key(key)).is_none_or(|(is, was)| is.is_some() && was);
+    page.items.retain(|item| stays(&item.key));
+    if is_last {
+        // The walk itself matches the keys of a scan.
+        let matches = |key: &[u8]| match read {
+            Command::Keys { pattern } => **pattern == *b"*" || glob_match(pattern, key),
+            _ => true,
+        };
+        let created = written().filter(|(key, is, was)| is.is_some() && !was && matches(key));
+        (page.items).extend(created.map(|(key, ..)| key_only(key.clone())));
+    }
+}
+
+/// Corrects the types that `SCAN` with `TYPE` has read.
+fn set_types(overlay: &Overlay, looks: &[Command<'_>], replies: &mut [Reply]) {
+    for (look, reply) in looks.iter().zip(replies) {
+        let written = look.first_key().and_then(|key| overlay.written_key(key));
+        if let (Some((kind, _)), Reply::Seen(seen)) = (written, reply) {
+            seen.record = kind.map(|kind| {
+                let mut meta = key_only(Bytes::new()).meta;
+                meta.kind = kind;
+                (meta, Bytes::new())
+            });
+        }
+    }
+}
