@@ -78,7 +78,7 @@ pub(crate) fn register(module: &Module<'_>, session: &Rc<Session>) -> Result<()>
         module.add(name, move |args| match call(&session, args)? {
             (resp::Value::Error(text), _) if raises => Err(raise(error_text(&text))),
             (reply, bytes) => {
-                let build = || to_lua(args.lua, &reply, session.protocol.get());
+                let build = || to_lua(args, &reply, session.protocol.get());
                 args.budget.decode(args.lua, bytes, build)
             }
         })?;

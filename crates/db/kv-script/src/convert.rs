@@ -4,7 +4,7 @@ use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
 use resp::{Encoder, Protocol};
 
 use crate::budget::{Budget, DEPTH_MAX};
-use crate::native::as_number;
+use crate::native::{Args, as_number};
 use crate::number::truncate;
 
 /// The text of an error as scripts see it: a single word gets the code `ERR`.
@@ -15,7 +15,9 @@ pub(crate) fn error_text(text: &[u8]) -> String {
 }
 
 /// A command's reply as the script sees it.
-pub(crate) fn to_lua(lua: &Lua, reply: &resp::Value, protocol: Protocol) -> Result<Value> {
+pub(crate) fn to_lua(args: &Args<'_>, reply: &resp::Value, protocol: Protocol) -> Result<Value> {
+    let lua = args.lua;
+    args.budget.spend(16)?;
     let string = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
     let (field, value) = match reply {
         resp::Value::Null if protocol == Protocol::Resp2 => return Ok(Value::Boolean(false)),
@@ -26,7 +28,7 @@ pub(crate) fn to_lua(lua: &Lua, reply: &resp::Value, protocol: Protocol) -> Resu
         resp::Value::Array(items) | resp::Value::Push(items) => {
             let table = lua.create_table_with_capacity(items.len(), 0)?;
             for (nth, item) in items.iter().enumerate() {
-                table.raw_seti(nth + 1, to_lua(lua, item, protocol)?)?;
+                table.raw_seti(nth + 1, to_lua(args, item, protocol)?)?;
             }
             return Ok(Value::Table(table));
         }
@@ -42,14 +44,14 @@ pub(crate) fn to_lua(lua: &Lua, reply: &resp::Value, protocol: Protocol) -> Resu
         resp::Value::Set(members) => {
             let table = lua.create_table()?;
             for member in members {
-                table.raw_set(to_lua(lua, member, protocol)?, true)?;
+                table.raw_set(to_lua(args, member, protocol)?, true)?;
             }
             ("set", Value::Table(table))
         }
         resp::Value::Map(pairs) => {
             let table = lua.create_table()?;
             for (key, value) in pairs {
-                table.raw_set(to_lua(lua, key, protocol)?, to_lua(lua, value, protocol)?)?;
+                table.raw_set(to_lua(args, key, protocol)?, to_lua(args, value, protocol)?)?;
             }
             ("map", Value::Table(table))
         }

@@ -313,6 +313,7 @@ impl State {
         self.sandbox.budget.decode(lua, bytes, || {
             let table = lua.create_table_with_capacity(items.len(), 0)?;
             for (nth, item) in items.iter().enumerate() {
+                self.sandbox.budget.spend(16)?;
                 table.raw_seti(nth + 1, lua.create_string(item)?)?;
             }
             Ok(table)

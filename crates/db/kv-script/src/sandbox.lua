@@ -10,12 +10,15 @@ local pcall, xpcall, rawset, setmetatable, unpack = pcall, xpcall, rawset, setme
 local concat, insert, remove, sort = table.concat, table.insert, table.remove, table.sort
 local create, resume, rep, tostring = coroutine.create, coroutine.resume, string.rep, tostring
 local collectgarbage = collectgarbage
+local lower, reverse, upper = string.lower, string.reverse, string.upper
 
 local READONLY = 'Attempt to modify a readonly table'
 -- The longest range that a table function may walk in C, where no hook interrupts it.
 local RANGE_MAX = 2 ^ 24
 -- Longer tables are sorted with a comparison in Lua, so that the hook runs.
 local SORT_IN_C_MAX = 64
+-- The clock is read before a C function processes a longer string, which is a single instruction.
+local UNCHECKED_BYTES_MAX = 2 ^ 16
 
 local proxies = {}
 -- `table.insert` has written past a proxy's metatable.
@@ -221,8 +224,32 @@ end
 modules.math = copy(modules.math, copy(math, {}))
 modules.string = copy(modules.string, copy(string, {}))
 
+local function check_if_long(text)
+  if type(text) == 'string' and #text > UNCHECKED_BYTES_MAX then
+    check()
+  end
+end
+
 function modules.string.rep(text, count)
+  if (tonumber(count or 0) or 0) > UNCHECKED_BYTES_MAX then
+    check()
+  end
   return rep(text, text == '' and 0 or count)
+end
+
+function modules.string.lower(...)
+  check_if_long(...)
+  return lower(...)
+end
+
+function modules.string.reverse(...)
+  check_if_long(...)
+  return reverse(...)
+end
+
+function modules.string.upper(...)
+  check_if_long(...)
+  return upper(...)
 end
 
 local string_metatable = getmetatable('')

@@ -30,6 +30,7 @@ fn nothing_outlasts_the_time_limit() {
             "return pcall(string.gsub, string.rep('a', 60), string.rep('a-', 30) .. 'b', '')",
             "for _ in string.rep('a', 60):gmatch(string.rep('a?', 60) .. 'b') do end",
             "return string.rep('a', 4e6):find(string.rep('a', 2e6) .. 'b', 1, true)",
+            "local s = ('x'):rep(1e3):rep(1e5):upper():lower():reverse():upper():lower() return 1",
             "return load(function() while true do end end)",
             "local t = {} for i = 1, 60 do t = {t, t} end return t",
             "local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)",
