@@ -5,9 +5,11 @@
 
 use core::time::Duration;
 
+use kv_commands::arguments::is;
 use kv_commands::{Control, Flags, Handler, Spec};
 use resp::{Decoder, Request};
 
+use super::transaction::inner_name;
 use super::{Connection, admit};
 use crate::diagnostics::Timing;
 use crate::limits;
@@ -42,7 +44,7 @@ impl Connection {
         let now = self.frontend.handle.database().time_of_day();
         self.for_each_since(self.marks.shown, |spec, request| {
             if !spec.flags.has(Flags::ADMIN) {
-                let source = (self.client.database(), self.client.peer);
+                let source = (self.database(), self.client.peer);
                 self.frontend.monitors.show(now, source, request);
             }
         });
@@ -118,6 +120,9 @@ fn is_secret(spec: &Spec, request: &Request<'_>) -> bool {
         _ if spec.name == "config|set" => {
             (request.iter()).any(|word| word.eq_ignore_ascii_case(b"requirepass"))
         }
+        // These are refused under a token, but only after they have been admitted.
+        _ if spec.name.starts_with("kontiki.") => inner_name(request)
+            .is_some_and(|name| (["AUTH", "HELLO", "ACL", "CONFIG"].iter()).any(|it| is(name, it))),
         _ => false,
     }
 }

@@ -44,12 +44,17 @@ impl Queue {
 
 /// Returns true for `EXEC`, with or without tokens.
 pub(super) fn is_exec(request: &Request<'_>) -> bool {
+    inner_name(request).is_some_and(|name| is(name, "EXEC"))
+}
+
+/// The name of the command after any tokens.
+pub(super) fn inner_name<'r>(request: &'r Request<'_>) -> Option<&'r [u8]> {
     let mut at = 0;
     loop {
         match request.get(at) {
             Some(name) if is(name, "KONTIKI.ONCE") => at += 2,
             Some(name) if is(name, "KONTIKI.FENCE") => at += 3,
-            name => return name.is_some_and(|name| is(name, "EXEC")),
+            name => return name,
         }
     }
 }

@@ -36,6 +36,16 @@ async fn a_monitor_sees_each_command_once_and_no_password() {
                 .ends_with(&format!("[2 {peer}] {expected}"))
         );
     }
+    let lines = "KONTIKI.ONCE t ACL SETUSER bob >secret \n MULTI \n SELECT 3 \n GET k \n EXEC";
+    client.send(lines).await;
+    for (database, name) in [(2, "MULTI"), (3, "SELECT"), (3, "GET")] {
+        let (line, expected) = (
+            monitor.next().await,
+            format!("[{database} {peer}] \"{name}"),
+        );
+        assert!(line.contains(&expected), "{line}");
+    }
+    assert!(monitor.next().await.ends_with(r#""EXEC""#));
     assert_eq!(monitor.call("RESET").await, "RESET");
     assert!(monitor.call("CLIENT INFO").await.contains("flags=N"));
 }
