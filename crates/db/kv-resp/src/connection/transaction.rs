@@ -169,6 +169,7 @@ impl Connection {
         let terms = core::mem::take(&mut self.terms);
         let before = self.output.len();
         let (mut is_denied, mut changes_tracking) = (false, false);
+        let mut commands = Vec::with_capacity(queue.count);
         queue.for_each(|request| {
             let admitted = admit(&self.frontend, &self.auth, request);
             if self.mode.is_tracking
@@ -176,6 +177,7 @@ impl Connection {
             {
                 track(&self.frontend, &self.client, command.spec, request);
             }
+            commands.extend(admitted.as_ref().map(|it| it.index));
             changes_tracking |= (admitted.as_ref())
                 .is_ok_and(|it| matches!(it.spec.name, "client|tracking" | "client|caching"));
             is_denied |= matches!(admitted, Err(Rejected::Denied(_)));
@@ -193,8 +195,14 @@ impl Connection {
         };
         if let Err(error) = result {
             self.output.truncate(before);
-            self.refuse(error);
-        } else if changes_tracking {
+            return self.refuse(error);
+        }
+        // After a change of a watched key, the reply is a null and nothing has run.
+        if !matches!(self.output.get(before..), Some(b"*-1\r\n" | b"_\r\n")) {
+            let calls = &self.frontend.stats.thread(self.thread).calls;
+            (commands.iter()).for_each(|index| calls[usize::from(*index)].add(1));
+        }
+        if changes_tracking {
             // Those commands ran after the reads.
             queue.for_each(|request| {
                 if let Ok(command) = admit(&self.frontend, &self.auth, request) {

@@ -51,6 +51,21 @@ async fn a_monitor_sees_each_command_once_and_no_password() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_statistics_count_the_commands_of_a_transaction_that_ran() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    assert_eq!(client.retry("SET k 1").await, "OK");
+    let lines = "MULTI \n INCR k \n EXEC \n WATCH k \n SET k 1 \n MULTI \n DECR k \n EXEC";
+    client.send(lines).await;
+    for _ in lines.lines() {
+        client.next().await;
+    }
+    let info = client.call("INFO commandstats").await;
+    assert!(info.contains("cmdstat_incr:calls=1"), "{info}");
+    assert!(!info.contains("cmdstat_decr"), "{info}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_slow_log_keeps_the_latest_commands_abridged() {
     let site = Site::of(1).await;
     let mut client = site.connect(n(1)).await;
