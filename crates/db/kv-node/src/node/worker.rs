@@ -230,9 +230,9 @@ impl Worker {
     }
 
     fn is_over(&self) -> bool {
-        self.stopping.is_some_and(|until| {
-            clock::now() >= until || !self.groups.iter().any(Group::has_proposals)
-        })
+        let is_busy =
+            || self.groups.iter().any(Group::has_proposals) || self.transport.has_forwards();
+        (self.stopping).is_some_and(|until| clock::now() >= until || !is_busy())
     }
 
     /// The time until the next timer.

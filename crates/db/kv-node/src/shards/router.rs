@@ -1,5 +1,6 @@
 //! Drives [`shard_core::route`] on a node: finds each group's replica or members, and asks them.
 
+use core::sync::atomic::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -228,6 +229,9 @@ impl ReplicaHandle {
         let mut backoff = Backoff::new(self.node().config.leader_wait);
         let (mut next, mut hint) = (0, self.leader_of(group));
         loop {
+            if self.node().shutting_down.load(Ordering::Acquire) {
+                return Err(ExecuteError::ShuttingDown);
+            }
             // The group may have just started on this node.
             if let Some(outcome) = self.ask_near(group, &mut batch).await {
                 return outcome;

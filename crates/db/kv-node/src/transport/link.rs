@@ -136,6 +136,12 @@ impl Link {
         Err(ExecuteError::Unknown)
     }
 
+    /// Whether a forwarded write waits for its outcome.
+    pub(crate) fn has_forwards(&self) -> bool {
+        let forwards = self.forwards.lock();
+        forwards.waiting.values().any(|it| !it.is_closed())
+    }
+
     fn settle_forward(&self, id: u64, outcome: Outcome, replies: &mut ReplyBatch<Outcome>) {
         let waiting = self.forwards.lock().waiting.remove(&id);
         if let Some(answer) = waiting {

@@ -275,6 +275,12 @@ impl Transport {
         }
     }
 
+    /// Whether any forwarded write waits for its outcome.
+    pub(crate) fn has_forwards(&self) -> bool {
+        let links = self.inner.links.read();
+        links.values().any(|wanted| wanted.link.has_forwards())
+    }
+
     fn link(&self, to: NodeId) -> Option<Arc<Link>> {
         if let Some(wanted) = self.inner.links.read().get(&to) {
             return Some(Arc::clone(&wanted.link));

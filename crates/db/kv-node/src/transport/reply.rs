@@ -22,6 +22,11 @@ impl<T> ReplySender<T> {
         (Self { sender, runtime }, receiver)
     }
 
+    /// Whether the requester has stopped waiting.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
     /// Sends the reply at once. The requester may have given up.
     pub(crate) fn send(self, reply: T) {
         drop(self.sender.send(reply));

@@ -236,7 +236,8 @@ impl Wait {
                         return Ok(None);
                     }
                     let since = failing_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() > limits::BLOCKED_OUTAGE_MAX {
+                    // A node that is shutting down executes nothing more.
+                    if self.client.is_stopped() || since.elapsed() > limits::BLOCKED_OUTAGE_MAX {
                         return Err(error);
                     }
                 }
