@@ -52,12 +52,15 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         survivors.push(Survivor::open(&dir).map_err(explain)?);
     }
     check(&survivors, args.force)?;
+    if survivors.len() > 1 {
+        read_damaged_logs(&mut survivors, &args.into);
+    }
     for survivor in &survivors {
         note!("{}", describe(survivor));
     }
     let best = survivors
         .iter()
-        .max_by_key(|it| it.last())
+        .max_by_key(|it| it.rank())
         .ok_or_else(|| anyhow!("no data directory was given"))?;
     let (node, dir) = (best.node(), best.dir().to_path_buf());
     let is_here = |node| {
@@ -80,7 +83,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         };
         Survivor::revive_together(&survivors, &args.into, lost)
     } else {
-        let best = survivors.into_iter().max_by_key(Survivor::last);
+        let best = survivors.into_iter().max_by_key(Survivor::rank);
         best.expect("it was just found").revive(&args.into)
     };
     let revived = revived.map_err(explain)?;
@@ -110,6 +113,17 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         dir.display()
     )?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Lets damaged logs compete with the others, using space beside the new directory.
+fn read_damaged_logs(survivors: &mut [Survivor], into: &Path) {
+    let scratch = into.ancestors().skip(1).find(|it| it.is_dir());
+    for survivor in survivors.iter_mut().filter(|it| it.damage().is_some()) {
+        if let Err(error) = survivor.read_up_to_damage(scratch.unwrap_or_else(|| Path::new("."))) {
+            let (node, error) = (survivor.node().get(), stdx::error::describe(&error));
+            note!("node {node} ranks last, because a copy of its log cannot be read: {error}");
+        }
+    }
 }
 
 /// The node directories within a `kontiki up` directory; otherwise the directory itself.
@@ -170,11 +184,13 @@ fn describe(survivor: &Survivor) -> String {
             let (term, index) = (term.get(), index.get());
             format!("node {node} in {dir}: its last entry is {index} of term {term}")
         }
-        (None, Some(damage)) => format!(
-            "node {node} in {dir}: its log is damaged at byte {} of {}",
-            damage.offset,
-            damage.file.display()
-        ),
+        (None, Some(damage)) => {
+            let (offset, file) = (damage.offset, damage.file.display());
+            let usable = survivor.rank().0.map_or_else(String::new, |(term, index)| {
+                format!(", after entry {} of term {}", index.get(), term.get())
+            });
+            format!("node {node} in {dir}: its log is damaged at byte {offset} of {file}{usable}")
+        }
         (None, None) => format!("node {node} in {dir}: its log is empty"),
     }
 }

@@ -45,6 +45,8 @@ pub struct Survivor {
     last: Option<(Term, LogIndex)>,
     /// The same for the groups other than the home group.
     others: BTreeMap<GroupId, Option<(Term, LogIndex)>>,
+    /// The ends of the groups in a corrupt log, once it is truncated.
+    before_damage: BTreeMap<GroupId, (Term, LogIndex)>,
     /// The voters of those groups.
     voters: BTreeMap<GroupId, BTreeSet<NodeId>>,
     damage: Option<CorruptError>,
@@ -117,6 +119,7 @@ impl Survivor {
         }
         Ok(Self {
             others,
+            before_damage: BTreeMap::new(),
             voters,
             members: members(&found).unwrap_or_else(|| identity.voters.iter().copied().collect()),
             last: damage.is_none().then(|| last(&found)),
@@ -162,6 +165,35 @@ impl Survivor {
             HOME_GROUP => self.last,
             group => self.others.get(&group).copied().flatten(),
         }
+    }
+
+    /// Finds where its groups end before the corruption in its log, for [`Self::rank`]. The log is
+    /// copied into a temporary directory in `scratch`.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be copied, or has no readable beginning.
+    pub fn read_up_to_damage(&mut self, scratch: &Path) -> Result<(), SurvivorError> {
+        let copied = scratch.join(format!("wal.part-{:016x}", RandomState::new().hash_one(())));
+        let opened =
+            copy::copy(&self.data.join("wal"), &copied).and_then(|()| open_damaged(&copied));
+        let groups = opened.map(|(opened, _)| opened.map(|it| it.groups));
+        copy::remove(&copied)?;
+        let groups = groups?.into_iter().flatten();
+        self.before_damage = groups.map(|(id, found)| (id, last(&found))).collect();
+        Ok(())
+    }
+
+    /// Orders survivors by the end of the usable part of their logs, and then intact ones last.
+    #[must_use]
+    pub fn rank(&self) -> (Option<(Term, LogIndex)>, bool) {
+        self.rank_in(HOME_GROUP)
+    }
+
+    /// The same for any of its groups.
+    fn rank_in(&self, group: GroupId) -> (Option<(Term, LogIndex)>, bool) {
+        let usable = (self.last_of(group)).or_else(|| self.before_damage.get(&group).copied());
+        (usable, self.damage.is_none())
     }
 
     /// A group other than the home group of which the intact survivors are only a minority.

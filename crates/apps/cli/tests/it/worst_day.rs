@@ -327,6 +327,37 @@ async fn a_survivor_with_a_damaged_log_gives_what_stands_before_the_damage() {
     assert!((20..40).contains(&found.len()), "{} keys", found.len());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_survivor_is_preferred_to_an_intact_one_that_is_further_behind() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut old = Cluster::start(&directory.path().join("old"), 3);
+    let client = client_of((0..3).map(|at| old.grpc(at)));
+    fill(&client, 0..1).await;
+    old.settle().await;
+    let leader = old.leader().await.unwrap();
+    let behind = (leader + 1) % 3;
+    old.kill_node(behind);
+    fill(&client, 1..50).await;
+    old.kill_node(leader);
+    old.kill_node((leader + 2) % 3);
+    let (damaged, intact) = (old.data_dir(leader), old.data_dir(behind));
+    flip(
+        &largest(&damaged, &|name| name.contains("segment-")),
+        300_000,
+    );
+    let into = directory.path().join("new");
+    let words = [
+        "recover",
+        text(&damaged),
+        text(&intact),
+        "--into",
+        text(&into),
+    ];
+    let (output, errors) = kontiki(&words, 0);
+    assert!(errors.contains("The log is damaged at byte"), "{errors}");
+    assert!(output.contains(text(&damaged)), "{output}");
+}
+
 /// Starts a node with damaged files, and waits until it has resynced and can vote.
 async fn heals(cluster: &mut Cluster, at: usize, says: &str) {
     cluster.start_node(at);

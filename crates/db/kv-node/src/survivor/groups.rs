@@ -39,11 +39,10 @@ pub(super) fn revive(
 ) -> Result<Revived, SurvivorError> {
     let mut all: BTreeSet<GroupId> = survivors.iter().flat_map(Survivor::groups).collect();
     all.insert(HOME_GROUP);
-    // Replicas with a damaged log rank last.
     let best_of = |group| {
         let has = |it: &Survivor| group == HOME_GROUP || it.groups().any(|other| other == group);
         let known = survivors.iter().enumerate().filter(|(_, it)| has(it));
-        let best = known.max_by_key(|(nth, it)| (it.last_of(group), *nth));
+        let best = known.max_by_key(|(nth, it)| (it.rank_in(group), *nth));
         best.map(|(nth, _)| nth)
     };
     let home = best_of(HOME_GROUP).ok_or_else(|| SurvivorError::NoNode {
