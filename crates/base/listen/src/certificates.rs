@@ -367,7 +367,8 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     }
 }
 
-/// Checks that peers that trust the same CAs will accept this certificate, and returns its expiry.
+/// Checks that peers that trust the same CAs will accept this certificate, and returns the earliest
+/// expiry in its chain.
 fn check(
     dir: &Path,
     roots: &RootCertStore,
@@ -392,11 +393,14 @@ fn check(
     if let Err(error) = verify(UnixTime::now()) {
         return Err(bad(&explain(&error, is_self_signed)));
     }
-    // Verifying at a far-future time yields an error with the expiry date.
-    match verify(UnixTime::since_unix_epoch(NEVER)) {
-        Err(webpki::Error::CertExpired { not_after, .. }) => Ok(not_after.as_secs()),
-        _ => Ok(NEVER.as_secs()),
+    // Verifying too late yields an error with the expiry of the first certificate that has expired.
+    let mut end = UnixTime::since_unix_epoch(NEVER);
+    while let Err(webpki::Error::CertExpired { not_after, .. }) = verify(end)
+        && not_after < end
+    {
+        end = not_after;
     }
+    Ok(end.as_secs())
 }
 
 /// Why this process's certificate was rejected, and what to do. The text follows the file's name.

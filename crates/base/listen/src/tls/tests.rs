@@ -67,6 +67,20 @@ fn open_server(dir: &TempDir) -> Result<Tls, TlsError> {
     Tls::open_server(dir.path(), Demand::Always)
 }
 
+#[test]
+fn a_certificate_ends_with_its_intermediate_ca() {
+    let (root, (mut params, key)) = (Authority::root("Root"), authority_params("Issuing"));
+    params.not_after = rcgen::date_time_ymd(2200, 1, 1);
+    let ends_at = params.not_after.unix_timestamp().cast_unsigned();
+    let authority = Authority {
+        intermediate: params.signed_by(&key, &root.issuer).unwrap().pem(),
+        issuer: Issuer::new(params, key),
+        ..root
+    };
+    let dir = authority.issue("db1", &["localhost"], &[]);
+    assert_eq!(open_server(&dir).unwrap().ends_at(), Some(ends_at));
+}
+
 fn listen(tls: &Tls) -> Arrivals {
     let listener = bind("127.0.0.1:0", Reach::ThisMachine).unwrap().listener();
     let entrance = Entrance {
