@@ -46,7 +46,7 @@ pub use error::Error;
 pub use handshakes::{Handshake, Handshakes};
 pub use identity::{Identity, name_in};
 pub use listener::{Connection, KEEPALIVE, Listener, Socket, bind};
-pub use nodes::{LOOPBACK_NAMES, NODES_FILE, OWN_AUTHORITY_PREFIX};
+pub use nodes::{LOOPBACK_NAMES, NODES_FILE, OWN_AUTHORITY_PREFIX, is_host_name};
 pub use probe::{Protocol, probe};
 pub use quotas::{Allowance, Guests, Held, TooMuch, client_of};
 pub use serving::{Boxed, serve_until};

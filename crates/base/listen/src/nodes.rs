@@ -97,6 +97,12 @@ pub(crate) fn is_valid_for(certificate: &EndEntityCert<'_>, host: &str) -> bool 
     server_name(host).is_some_and(|it| certificate.verify_is_valid_for_subject_name(&it).is_ok())
 }
 
+/// Whether a certificate can name this host: a DNS name, which may have a wildcard, or an IP address.
+#[must_use]
+pub fn is_host_name(host: &str) -> bool {
+    server_name(host.strip_prefix("*.").unwrap_or(host)).is_some()
+}
+
 /// Parses a host name or IP address.
 pub(crate) fn server_name(host: &str) -> Option<ServerName<'static>> {
     ServerName::try_from(host.to_owned()).ok()

@@ -81,6 +81,22 @@ fn a_certificate_ends_with_its_intermediate_ca() {
     assert_eq!(open_server(&dir).unwrap().ends_at(), Some(ends_at));
 }
 
+#[test]
+fn a_host_name_has_no_port_list_or_brackets() {
+    for host in [
+        "db1",
+        "db_1.example.org",
+        "*.example.org",
+        "10.0.0.1",
+        "fd00::1",
+    ] {
+        assert!(crate::is_host_name(host), "{host}");
+    }
+    for host in ["db1:7379", "db1,10.0.0.1", "[fd00::1]", ""] {
+        assert!(!crate::is_host_name(host), "{host}");
+    }
+}
+
 fn listen(tls: &Tls) -> Arrivals {
     let listener = bind("127.0.0.1:0", Reach::ThisMachine).unwrap().listener();
     let entrance = Entrance {

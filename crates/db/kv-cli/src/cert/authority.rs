@@ -134,10 +134,12 @@ impl Authority {
                 let mut names: Vec<String> = hosts.iter().cloned().chain(own).collect();
                 names.sort_unstable();
                 names.dedup();
-                let named = CertificateParams::new(names).with_context(|| {
+                let is_valid = names.iter().all(|it| listen::is_host_name(it));
+                let named = CertificateParams::new(names).ok().filter(|_| is_valid);
+                let named = named.with_context(|| {
                     Hint::new(
                         format!("{hosts:?} are not valid host names or IP addresses"),
-                        "write them as clients do, without a port",
+                        "write them as separate arguments, without a port or brackets",
                     )
                 })?;
                 params.subject_alt_names = named.subject_alt_names;
