@@ -45,6 +45,8 @@ pub struct Pipeline {
 /// The progress of a command that spans several batches.
 #[derive(Debug, Default)]
 pub(crate) struct Carry {
+    /// The first argument that is not done.
+    pub(crate) next: usize,
     pub(crate) count: usize,
     pub(crate) position: Position,
 }

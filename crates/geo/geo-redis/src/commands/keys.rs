@@ -24,11 +24,11 @@ pub(super) struct Scan<'a> {
 }
 
 pub(super) fn del(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    // When this runs again, the keys that were counted no longer exist.
-    for key in arguments.rest(0) {
+    for key in arguments.rest(call.carry.next) {
         let existed = call.keys.view().exists(key);
         call.keys.delete(key)?;
         call.carry.count += usize::from(existed);
+        call.carry.next += 1;
     }
     call.out.count(call.carry.count);
     Ok(())

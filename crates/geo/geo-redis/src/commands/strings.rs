@@ -98,10 +98,10 @@ pub(super) fn mset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
     if !arguments.len().is_multiple_of(2) {
         return Err(wrong_arity("mset").into());
     }
-    while call.carry.count < arguments.len() {
-        let at = call.carry.count;
+    while call.carry.next < arguments.len() {
+        let at = call.carry.next;
         call.keys.set(&arguments[at], &arguments[at + 1])?;
-        call.carry.count += 2;
+        call.carry.next += 2;
     }
     call.out.ok();
     Ok(())

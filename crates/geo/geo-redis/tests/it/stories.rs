@@ -202,3 +202,11 @@ fn a_removed_user_stays_removed_until_it_is_created_again() {
     put(&mut eu, 60, "default", "off").unwrap();
     assert_eq!(admitted(&mut eu, "unknown"), None);
 }
+
+#[test]
+fn a_deletion_that_fills_a_batch_before_it_reaches_a_set_ends() {
+    let mut eu = Region::new(0);
+    let keys: Vec<_> = (0..2_200).map(|key| format!("{key:01000}")).collect();
+    let commands = format!("SADD tags a; DEL {} tags; EXISTS tags", keys.join(" "));
+    assert_eq!(eu.run(0, &commands), "1; 1; 0");
+}
