@@ -168,6 +168,14 @@ impl<'a> View<'a> {
 
     /// A string hides a counter unless it is an integer, and both hide a set.
     pub(crate) fn content(self, key: &[u8]) -> Content<'a> {
+        match self.content_or_set(key) {
+            Content::Set if self.members(key, None).next().is_none() => Content::Missing,
+            content => content,
+        }
+    }
+
+    /// As [`Self::content`], but a set may be empty. Finding a member means passing all removed ones.
+    pub(crate) fn content_or_set(self, key: &[u8]) -> Content<'a> {
         let head = self.head(key);
         if head.is_expired(self.now_ms) {
             return Content::Missing;
@@ -182,11 +190,7 @@ impl<'a> View<'a> {
             let limit = if sum > 0 { i64::MAX } else { i64::MIN };
             return Content::Number(i64::try_from(sum).unwrap_or(limit));
         }
-        match text {
-            Some(text) => Content::Text(text),
-            None if self.members(key, None).next().is_some() => Content::Set,
-            None => Content::Missing,
-        }
+        text.map_or(Content::Set, Content::Text)
     }
 
     pub(crate) fn exists(self, key: &[u8]) -> bool {

@@ -24,14 +24,14 @@ pub(super) fn srem(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
 
 pub(super) fn sismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, view) = (&arguments[0], call.keys.view());
-    let is_member = exists(view, key)? && view.is_member(key, &arguments[1]);
+    let is_member = may_exist(view, key)? && view.is_member(key, &arguments[1]);
     call.out.integer(is_member.into());
     Ok(())
 }
 
 pub(super) fn smismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, view) = (&arguments[0], call.keys.view());
-    let exists = exists(view, key)?;
+    let exists = may_exist(view, key)?;
     call.out.array(arguments.len() - 1);
     for name in arguments.rest(1) {
         (call.out).integer((exists && view.is_member(key, name)).into());
@@ -53,7 +53,7 @@ pub(super) fn combine(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outc
         if name == "sunion" {
             result.extend(members(view, key, None)?);
         } else {
-            let exists = exists(view, key)?;
+            let exists = may_exist(view, key)?;
             result.retain(|it| (exists && view.is_member(key, it)) == (name == "sinter"));
         }
     }
@@ -88,7 +88,8 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
     if key.len().saturating_mul(arguments.len()) > WRITE_BYTES_MAX {
         return Err("ERR too many members for so long a key: split the command".into());
     }
-    if !exists(call.keys.view(), key)? {
+    let view = call.keys.view();
+    if !may_exist(view, key)? || view.head(key).expiry.is_some() && !view.exists(key) {
         call.keys.vacate(key);
     }
     let mut changed = 0;
@@ -100,8 +101,9 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
     Ok(())
 }
 
-fn exists(view: View<'_>, key: &[u8]) -> Result<bool, Stop> {
-    match view.content(key) {
+/// Whether the members of a key, if it has any, are visible.
+fn may_exist(view: View<'_>, key: &[u8]) -> Result<bool, Stop> {
+    match view.content_or_set(key) {
         Content::Missing => Ok(false),
         Content::Set => Ok(true),
         Content::Text(_) | Content::Number(_) => Err(WRONG_TYPE.into()),
@@ -113,6 +115,6 @@ fn members<'a>(
     key: &[u8],
     after: Option<&[u8]>,
 ) -> Result<impl Iterator<Item = &'a [u8]> + use<'a>, Stop> {
-    let cells = exists(view, key)?.then(|| view.members(key, after));
+    let cells = may_exist(view, key)?.then(|| view.members(key, after));
     Ok(cells.into_iter().flatten().map(|cell| cell.name))
 }
