@@ -559,12 +559,21 @@ impl Replica {
         set: &[u8],
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = (&'a [u8], Row<'a>)> + use<'a> {
+        let rows = self.member_rows_with_tombstones(set, after);
+        rows.filter(|(_, row)| row.value.is_some())
+    }
+
+    /// As [`member_rows`](Self::member_rows), including the removed members.
+    pub fn member_rows_with_tombstones<'a>(
+        &'a self,
+        set: &[u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], Row<'a>)> + use<'a> {
         let prefix = joined(set, b"");
         let after = after.map(|after| joined(set, after));
         let start = (after.as_deref()).map_or(Bound::Included(&prefix[..]), Bound::Excluded);
         let rows = self.table.starting_at(Space::Member, start);
-        let members = rows.map_while(move |row| Some((row.name.strip_prefix(&prefix[..])?, row)));
-        members.filter(|(_, row)| row.value.is_some())
+        rows.map_while(move |row| Some((row.name.strip_prefix(&prefix[..])?, row)))
     }
 
     /// As [`member_rows`](Self::member_rows), but unpacks their segments: see [`Table`].

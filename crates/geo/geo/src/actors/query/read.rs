@@ -23,11 +23,12 @@ impl Query {
             Operation::List(prefix, after, limit) => {
                 let rows = (replica.table()).rows(Space::Value, &prefix, after.as_deref());
                 let (mut page, mut bytes) = (Vec::new(), 0);
+                // The session has also seen the deletions that a page leaves out.
+                let rows = rows.inspect(&mut see);
                 for (row, value) in rows.filter_map(|row| Some((row, row.to_value()?))) {
                     if page.len() == limit.min(PAGE_KEYS) || bytes >= PAGE_BYTES {
                         return Answer::Entries(page, true);
                     }
-                    see(&row);
                     bytes += row.name.len() + value.len();
                     page.push((row.to_name(), value));
                 }
@@ -35,11 +36,12 @@ impl Query {
             }
             Operation::Members(set, after) => {
                 let (mut page, mut bytes) = (Vec::new(), 0);
-                for (name, row) in replica.member_rows(&set, after.as_deref()) {
+                let rows = replica.member_rows_with_tombstones(&set, after.as_deref());
+                let rows = rows.inspect(|(_, row)| see(row));
+                for (name, _) in rows.filter(|(_, row)| row.value.is_some()) {
                     if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
                         return Answer::Entries(page, true);
                     }
-                    see(&row);
                     bytes += name.len();
                     page.push((Bytes::copy_from_slice(name), Bytes::new()));
                 }
