@@ -27,6 +27,9 @@ const ANSWER_BYTES: usize = 16 << 20;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The silence after which a region is pinged, and the time that it has to answer.
+const KEEPALIVE: Duration = Duration::from_secs(10);
+
 /// Chooses the actor for each call, as `host:port`.
 pub trait Router: Send + Sync {
     /// The address for the next call.
@@ -177,6 +180,8 @@ impl Client {
         let endpoint = grpc::endpoint(&address)
             .map_err(|error| Status::invalid_argument(format!("{address}: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(KEEPALIVE)
+            .keep_alive_timeout(KEEPALIVE)
             .tcp_nodelay(true);
         let channel = grpc::connect_lazy(&endpoint, &address, self.tls.as_ref());
         connections.insert(address, channel.clone());
