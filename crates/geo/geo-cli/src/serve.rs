@@ -49,7 +49,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     actors: usize,
     /// The host:port of other regions; one running region is enough
-    #[arg(long, value_delimiter = ',', value_name = "ADDR,..")]
+    #[arg(long, value_delimiter = ',', value_name = "ADDR,..", value_parser = trimmed)]
     join: Vec<String>,
     /// Data directory; without it, data is kept in memory and reloaded from other regions
     #[arg(long, env = "KONTIKI_GEO_DATA_DIR", value_name = "DIR")]
@@ -180,4 +180,10 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     }
     server.stop().await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A region is identified by its exact address, and lists are often written with spaces.
+#[expect(clippy::unnecessary_wraps, reason = "the signature of a value parser")]
+fn trimmed(address: &str) -> Result<String, core::convert::Infallible> {
+    Ok(address.trim().to_owned())
 }
