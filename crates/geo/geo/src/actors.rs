@@ -49,6 +49,12 @@ pub trait Journal: Send + Sync + 'static {
         self.append(record, receipt)
     }
 
+    /// Whether the disk has not answered for seconds. Writes that are stamped may then stay
+    /// invisible to replication for any time.
+    fn is_stalled(&self) -> bool {
+        false
+    }
+
     /// Whether a checkpoint is due, so that the log can be compacted.
     fn wants_checkpoint(&self) -> bool;
 

@@ -39,6 +39,9 @@ const LOG_BYTES: u64 = 64 << 20;
 /// so it cannot wait for one that succeeds.
 const FAILURE_LASTS: Duration = Duration::from_secs(10);
 
+/// How long the log's thread may wait for the disk before it counts as stalled.
+const STALL: Duration = Duration::from_secs(3);
+
 const LOG_NAME: &str = "log";
 
 /// A region's log has one group and one term.
@@ -170,6 +173,8 @@ struct Shared {
     is_writing_state: AtomicBool,
     /// When a checkpoint was last abandoned. Each attempt takes what is left of a full disk.
     abandoned: Mutex<Option<Instant>>,
+    /// When the log's thread began its current step.
+    busy_since: Mutex<Option<Instant>>,
 }
 
 enum Item {
@@ -272,6 +277,10 @@ impl Journal for Disk {
         }
     }
 
+    fn is_stalled(&self) -> bool {
+        (self.shared.busy_since.lock()).is_some_and(|at| at.elapsed() >= STALL)
+    }
+
     fn wants_checkpoint(&self) -> bool {
         let log = self.shared.log_bytes.load(Ordering::Relaxed);
         let state = self.shared.state_bytes.load(Ordering::Relaxed);
@@ -318,6 +327,7 @@ impl Writer {
     fn run(mut self, items: &Receiver<Item>) {
         let mut waiting = None;
         while let Some(item) = waiting.take().or_else(|| self.next(items)) {
+            self.set_busy(true);
             match item {
                 Item::Record(record, receipt, sequence) => {
                     let mut bytes = record.len();
@@ -346,13 +356,21 @@ impl Writer {
     /// Waits for the next item, and releases old files meanwhile.
     fn next(&mut self, items: &Receiver<Item>) -> Option<Item> {
         while self.may_release {
+            self.set_busy(true);
             match items.try_recv() {
                 Ok(item) => return Some(item),
                 Err(TryRecvError::Empty) => self.release_file(),
                 Err(TryRecvError::Disconnected) => return None,
             }
         }
+        self.set_busy(false);
         items.recv().ok()
+    }
+
+    fn set_busy(&self, is_busy: bool) {
+        if let Some(shared) = self.shared.upgrade() {
+            *shared.busy_since.lock() = is_busy.then(Instant::now);
+        }
     }
 
     /// Releases one obsolete log file, if there is any.
@@ -494,6 +512,23 @@ mod tests {
         append(&disk, &record(2, "b"));
         assert_eq!(is_done.recv().unwrap(), Err("no space".into()));
         assert_eq!(reopen(dir.path(), disk).unwrap().0.position(), 1);
+    }
+
+    #[test]
+    fn a_log_is_stalled_only_while_a_step_takes_long() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, _) = open(dir.path(), 0).unwrap();
+        // A receipt runs within the step of its write.
+        let ((done, is_done), shared) = (sync_channel(1), Arc::clone(&disk));
+        let receipt = move |_| {
+            let began = *shared.shared.busy_since.lock();
+            *shared.shared.busy_since.lock() = began.and_then(|at| at.checked_sub(STALL));
+            done.send(shared.is_stalled()).unwrap();
+        };
+        let record = record(1, "a").encode();
+        assert!(disk.append(record, Box::new(receipt)).is_ok());
+        assert!(is_done.recv().unwrap());
+        testkit::eventually("the step ends", || !disk.is_stalled());
     }
 
     #[test]

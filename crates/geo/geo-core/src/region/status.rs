@@ -81,6 +81,8 @@ pub enum Warning {
     ClockAhead(Box<str>),
     /// No region has answered at this `--join` address.
     Silent(Box<str>),
+    /// This region's disk does not answer.
+    DiskStalled,
 }
 
 impl fmt::Display for Warning {
@@ -109,6 +111,10 @@ impl fmt::Display for Warning {
                 f,
                 "region {name} lists this one as a member but has not sent its address: \
                  if this persists, restart this region with --join"
+            ),
+            Self::DiskStalled => f.write_str(
+                "the disk has not answered for 3 s: writes wait, and other regions see this one \
+                 as unreachable",
             ),
             Self::Away(name) => write!(f, "region {name} is unreachable"),
             Self::ClockAhead(name) => write!(

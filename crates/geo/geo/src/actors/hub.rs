@@ -174,13 +174,23 @@ impl Hub {
         }
     }
 
+    fn is_stalled(&self) -> bool {
+        self.journal.as_ref().is_some_and(|it| it.is_stalled())
+    }
+
+    fn warnings(&self, moment: Moment) -> Vec<Warning> {
+        let mut warnings = self.region.warnings(moment);
+        warnings.extend(self.is_stalled().then_some(Warning::DiskStalled));
+        warnings
+    }
+
     /// Logs each warning when it appears and when it ends.
     fn warn(&mut self, moment: Moment) {
         let (before, at) = &self.warned;
         if moment.now.since(*at) < WARNING_INTERVAL {
             return;
         }
-        let warnings = BTreeSet::from_iter(self.region.warnings(moment));
+        let warnings = BTreeSet::from_iter(self.warnings(moment));
         for warning in warnings.difference(before) {
             tracing::warn!("{warning}");
         }
@@ -221,7 +231,10 @@ impl Hub {
             }
         }
         while let Some((address, packet)) = self.region.poll_packet() {
-            self.net.send(&address, packet);
+            // A peer that takes this region for up to date would reclaim keys under its writes.
+            if !self.is_stalled() {
+                self.net.send(&address, packet);
+            }
         }
     }
 
@@ -360,7 +373,7 @@ impl Actor for Hub {
                 status: self.region.status(moment),
                 set_aside: self.aside,
                 access: self.region.access(),
-                warnings: self.region.warnings(moment),
+                warnings: self.warnings(moment),
                 known: self.region.known().clone(),
             }),
             HubMessage::Missing(at, missing) => {
