@@ -351,7 +351,7 @@ fn workers_started_by_hand_serve_job_after_job() {
     let mut workers: Vec<(Child, String)> = (0..3).map(|_| worker()).collect();
     let mappers = format!("{},{}", workers[0].1, workers[1].1);
     let reducer = workers[2].1.clone();
-    let run = |name: &str| {
+    let run = |name: &str, more: &[&str]| {
         let output = directory.path().join(name);
         let arguments = [
             "--mapper-at",
@@ -361,15 +361,18 @@ fn workers_started_by_hand_serve_job_after_job() {
             "--mappers",
             "3",
         ];
+        let arguments = [&arguments[..], more].concat();
         succeeds(&job(&input, &output, 9, &arguments).output().unwrap());
         assert!(expected == results(&output), "{name}");
     };
-    run("first");
-    run("second");
-    // The other worker takes over the dead mapper's tasks.
+    run("first", &[]);
+    run("second", &[]);
+    // The other worker takes over the tasks of a mapper that is frozen, or dead.
+    kill_process(Pid::from_child(&workers[0].0), Signal::STOP).unwrap();
+    run("frozen", &["--worker-timeout", "5s"]);
     workers[0].0.kill().unwrap();
     workers[0].0.wait().unwrap();
-    run("third");
+    run("third", &[]);
     for (worker, _) in &mut workers[1..] {
         worker.kill().unwrap();
         worker.wait().unwrap();

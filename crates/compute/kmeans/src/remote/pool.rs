@@ -161,7 +161,8 @@ impl Pool {
                 .line(format_args!("  {task}: FAILURE ({})", status.message()));
             last = status.message().to_owned();
             tracing::warn!(role = self.role, slot, %address, reason = last, "lost a worker");
-            self.lose(slot, generation).await;
+            let is_silent = status.code() == Code::DeadlineExceeded;
+            self.lose(slot, generation, is_silent).await;
         }
         Err(JobError::Attempts {
             task: task.to_owned(),
@@ -319,11 +320,13 @@ impl Pool {
     }
 
     /// Kills or evicts an unresponsive worker; the next call finds another.
-    async fn lose(&self, at: usize, generation: u32) {
+    async fn lose(&self, at: usize, generation: u32, is_silent: bool) {
         let mut slot = self.slots[at].lock().await;
         if slot.generation != generation {
             return;
         }
+        // A frozen worker that was started by hand would still accept the next connection.
+        slot.gone |= is_silent && self.launch.is_none() && self.roster.is_none();
         if let (Some(roster), Some(worker)) = (&self.roster, &slot.worker) {
             roster.evict(&worker.address);
         }
