@@ -131,7 +131,8 @@ fn plain(text: &str, decimal: Decimal) -> Option<String> {
         Some(group) => {
             let mut groups = whole.split(group);
             let first = groups.next().unwrap_or_default();
-            let fits = (1..=3).contains(&first.len()) && groups.all(|group| group.len() == 3);
+            let leads = (1..=3).contains(&first.len()) && !first.starts_with('0');
+            let fits = leads && groups.all(|group| group.len() == 3);
             fits.then(|| whole.replace(group, ""))?
         }
     };
@@ -338,6 +339,8 @@ mod tests {
         check("1.5", Decimal::Point, Some(1.5));
         check("1,234.5", Decimal::Point, Some(1234.5));
         check("1,23", Decimal::Point, None);
+        check("0,125", Decimal::Point, None);
+        check("0.125", Decimal::Comma, None);
         check("1 234,5", Decimal::Comma, Some(1234.5));
         check("-1.234.567,25", Decimal::Comma, Some(-1_234_567.25));
         check(

@@ -199,12 +199,10 @@ pub(super) fn aside(
     let name = columns.names.first().map(String::as_str);
     let is_index = |name: &str| name.is_empty() || name == "Unnamed: 0";
     if columns.count > 1 && name.is_some_and(is_index) {
-        let numbers: Option<Vec<i64>> = cells(0).map(|cell| integer(cell)).collect();
+        // The numbers may repeat, as after `pandas.concat`.
+        let is_numbered = cells(0).all(|cell| integer(cell).is_some());
         let is_text = !cells(0).any(|cell| is_number(cell));
-        let mut seen = numbers.unwrap_or_default();
-        seen.sort_unstable();
-        let all_differ = !seen.is_empty() && seen.windows(2).all(|pair| pair[0] < pair[1]);
-        if is_index_unnamed || is_text || all_differ {
+        if is_index_unnamed || is_text || is_numbered {
             aside.push(0);
             notes
                 .push("has row names or numbers in its first column, which is left out".to_owned());
@@ -215,7 +213,7 @@ pub(super) fn aside(
         if is_unnamed(at) && cells(at).all(|cell| cell.is_empty()) {
             aside.push(at);
             notes.push(format!(
-                "has no values in {}, which is left out",
+                "starts without values in {}, which is left out unless --columns names it",
                 columns.label(at)
             ));
         }

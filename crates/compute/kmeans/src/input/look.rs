@@ -268,11 +268,21 @@ impl<'a> Table<'a> {
         let width = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let is_title = |row: &Vec<Cow<'_, [u8]>>| width > 1 && is_title(row);
         let has_number = |row: &Vec<Cow<'_, [u8]>>| row.iter().any(|cell| is_number(cell));
+        // pandas names only the second of two columns: `,value` is a title only above other names.
+        let is_name = |cell: &Cow<'_, [u8]>| !is_number(cell) && !is_missing(cell);
+        let is_series = |at: usize| {
+            let below = self.rows.get(at + 1);
+            width == 2
+                && self.rows[at][0].is_empty()
+                && below.is_some_and(|it| !it.iter().all(is_name))
+        };
+        let titles =
+            (0..self.rows.len()).take_while(|&at| is_title(&self.rows[at]) && !is_series(at));
+        let titles = titles.count();
         let first = match reading.header {
             Header::No => 0,
-            Header::Yes => 1 + self.rows.iter().take_while(|row| is_title(row)).count(),
+            Header::Yes => 1 + titles,
             Header::Auto | Header::Text => {
-                let titles = self.rows.iter().take_while(|row| is_title(row)).count();
                 // A year above a line of names is a title, too.
                 let names = self.rows.get(titles).filter(|row| !has_number(row));
                 let from = if names.is_some() { titles } else { 0 };
@@ -294,7 +304,9 @@ impl<'a> Table<'a> {
     /// Moves the first point up to rows that have no number because their values are missing.
     fn include_missing(&self, titles: usize, first: usize) -> usize {
         let missing = |at: usize| self.rows[at].iter().map(|cell| is_missing(cell));
-        if titles < first && missing(titles).all(|is| is) {
+        // The first cell may be an id. In two columns, `region,NA` is more likely a header.
+        let ids = |at: usize| usize::from(self.rows[at].len() > 2 && !is_title(&self.rows[at]));
+        if titles < first && missing(titles).skip(ids(titles)).all(|is| is) {
             titles
         } else if titles + 1 < first && missing(titles + 1).any(|is| is) {
             titles + 1
@@ -483,6 +495,8 @@ fn warn(
 ) {
     let points = &table.rows[first..];
     let names = table.counted_names();
+    let top = &table.rows[0];
+    let is_bare_id = top.len() > 1 && is_title(top) && !top[0].is_empty();
     let may_be_names = names >= 3 || names > 0 && table.has_fractions();
     if first == 0 && reading.header == Header::Auto && points.len() > 1 && may_be_names {
         let line = String::from_utf8_lossy(&table.lines[0].text);
@@ -490,7 +504,7 @@ fn warn(
             "starts with the point `{}`; if that is a header, pass --header yes",
             line.trim().escape_debug()
         ));
-    } else if first == 1 && table.rows[0].iter().any(|cell| is_number(cell)) {
+    } else if first == 1 && (top.iter().any(|cell| is_number(cell)) || is_bare_id) {
         let line = String::from_utf8_lossy(&table.lines[0].text);
         notes.push(format!(
             "has the header `{}`; if that is a point, pass --header no",
@@ -555,6 +569,9 @@ mod tests {
         check(",a,b\n0,1.5,2\n1,3.5,4", 1, &[1, 2], "a b");
         check("\"\",\"a\"\n\"x\",1\n\"y\",2", 1, &[1], "a");
         check("\"a\" \"b\"\n\"1\" 5 6\n\"2\" 7 8", 1, &[1, 2], "a b");
+        check(",v\nmon,\ntue,1.5\nwed,2", 1, &[1], "v");
+        check(",Sales\na,b\n1,2\n3,4", 2, &[0, 1], "a b");
+        check(",a,b\n0,1.5,2\n0,3.5,4", 1, &[1, 2], "a b");
         check("a,b\n,\n1,2", 1, &[0, 1], "a b");
         check("a,b\nNA,NA\n1,2", 1, &[0, 1], "a b");
         check("NA,NA\n1,2", 0, &[0, 1], "");
@@ -597,5 +614,16 @@ mod tests {
         };
         let years = "city,2019,2020\nOslo,1,2\nRome,3,4";
         assert_eq!(found(years, &named), Ok((1, vec![2], "2020".to_owned())));
+        let header = Reading {
+            header: Header::Yes,
+            ..Reading::default()
+        };
+        let series = found(",value\n0,1.5\n1,2.5", &header);
+        assert_eq!(series, Ok((1, vec![1], "value".to_owned())));
+        let with_id = Reading {
+            drop: vec!["1".to_owned()],
+            ..Reading::default()
+        };
+        assert_eq!(found("a,NA,NA\nb,1,2\nc,3,4", &with_id).unwrap().0, 0);
     }
 }
