@@ -351,7 +351,10 @@ impl<C: Cluster> Job<'_, C> {
             None => sums.counts,
         };
         let stride = self.facts.rows.div_ceil(crate::limits::PLOT_POINTS);
-        let sample = self.cluster.ask(Question::Spread { stride }, &[]).await?;
+        let sample = self
+            .cluster
+            .ask(Question::Stratified { stride }, &[])
+            .await?;
         let values = sample.rows.iter().flat_map(|row| &row.values);
         let centred_sample: Vec<f64> = values.copied().map(f64::from).collect();
         Ok(Outcome {

@@ -99,6 +99,8 @@ pub(crate) enum Question {
     Inertia { largest: f64, scale: i32 },
     /// Every `stride`-th row.
     Spread { stride: u64 },
+    /// One pseudorandom row of every `stride`, so that periodic data is represented too.
+    Stratified { stride: u64 },
     /// The first rows.
     First { count: u64 },
 }
@@ -108,7 +110,10 @@ impl Question {
     pub(crate) const fn is_about_centers(self) -> bool {
         !matches!(
             self,
-            Self::Smallest { .. } | Self::Spread { .. } | Self::First { .. }
+            Self::Smallest { .. }
+                | Self::Spread { .. }
+                | Self::Stratified { .. }
+                | Self::First { .. }
         )
     }
 }
@@ -397,6 +402,7 @@ impl Part {
                     view.inertia(isa, centers, state.assigned(), largest)
                 }
                 Question::Spread { stride } => view.spread(stride),
+                Question::Stratified { stride } => view.stratified(stride),
                 Question::First { count } => view.first(count),
             }
         });
@@ -483,6 +489,16 @@ impl View<'_> {
         let start = (stride - self.first % stride) % stride;
         let clamp = |value| usize::try_from(value).unwrap_or(usize::MAX);
         let rows = (clamp(start)..self.points.rows()).step_by(clamp(stride));
+        Answer::of(rows.map(|row| self.row(row, 0.0, 0)))
+    }
+
+    /// Its rows among those that are drawn, one from each block of `stride`.
+    fn stratified(self, stride: u64) -> Answer {
+        let (stride, end) = (stride.max(1), self.first + self.points.rows() as u64);
+        let blocks = self.first / stride..end.div_ceil(stride);
+        let drawn = blocks.map(|it| it * stride + crate::chance::bits(0, 1, it) % stride);
+        let own = drawn.filter(|row| (self.first..end).contains(row));
+        let rows = own.filter_map(|row| usize::try_from(row - self.first).ok());
         Answer::of(rows.map(|row| self.row(row, 0.0, 0)))
     }
 

@@ -109,6 +109,13 @@ fn the_silhouette_is_that_of_scikit_learn() {
 }
 
 #[test]
+fn the_sample_has_every_cluster_of_periodic_rows() {
+    let text = "0\n100\n".repeat(8_000);
+    let (outcome, _) = World::new(Missing::Refuse).fit(&text, 2).unwrap();
+    close(&[Score::of(&outcome).silhouette.unwrap()], &[1.0]);
+}
+
+#[test]
 fn a_column_may_be_missing_in_all_sampled_rows() {
     let text = format!("x,y\n{}3,4\n5,8\n", "1,\n".repeat(300));
     let (outcome, _) = World::new(Missing::Skip).fit(&text, 1).unwrap();
