@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use super::{Staging, write_error};
+use super::staging::write_file;
+use super::write_error;
 use crate::input::Dataset;
 use crate::job::JobError;
 
@@ -17,9 +18,7 @@ pub fn write_by_id(dataset: &Dataset, assigned: &[u32], path: &Path) -> Result<(
     if dataset.id_names().is_empty() {
         return Err(JobError::Options("the input has no id columns".to_owned()));
     }
-    let mut staging = Staging::new(path.parent().unwrap_or(path))?;
-    staging.add(path, |file| write(dataset, assigned, file, path))?;
-    staging.commit().map(|_| ())
+    write_file(path, |file| write(dataset, assigned, file, path))
 }
 
 pub(super) fn write(

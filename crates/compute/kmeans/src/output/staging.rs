@@ -17,7 +17,17 @@ use crate::job::JobError;
 ///
 /// If it cannot be written.
 pub fn write_text(path: &Path, text: &str) -> Result<(), JobError> {
-    let in_place = || fs::write(path, text).map_err(write_error(path));
+    write_file(path, |file| {
+        file.write_all(text.as_bytes()).map_err(write_error(path))
+    })
+}
+
+/// As [`write_text`], for any content.
+pub(super) fn write_file(
+    path: &Path,
+    write: impl Fn(&mut File) -> Result<(), JobError>,
+) -> Result<(), JobError> {
+    let in_place = || write(&mut File::create(path).map_err(write_error(path))?);
     let old = fs::symlink_metadata(path).ok();
     // A link, a pipe or a device must stay what it is.
     if old
@@ -34,7 +44,8 @@ pub fn write_text(path: &Path, text: &str) -> Result<(), JobError> {
     };
     staging.add(path, |file| {
         let kept = old.map_or(Ok(()), |old| file.set_permissions(old.permissions()));
-        (kept.and_then(|()| file.write_all(text.as_bytes()))).map_err(write_error(path))
+        kept.map_err(write_error(path))?;
+        write(file)
     })?;
     staging.commit().map(drop)
 }
