@@ -197,7 +197,7 @@ pub struct Outcome {
     pub best_run: u32,
     /// The inertia of every run.
     pub runs: Vec<f64>,
-    /// An evenly spaced sample of the points, as they were read.
+    /// A stratified sample of the points, as they were read.
     pub sample: Vec<f64>,
     /// The time spent in the iterations of all runs.
     pub iterating: Duration,
