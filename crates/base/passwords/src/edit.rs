@@ -73,8 +73,9 @@ impl Edit {
     ///
     /// If a rule is invalid, or the user would exceed a limit.
     pub async fn apply(&self, catalogue: &Catalogue, mut user: User) -> Result<User, EditError> {
+        let before = hashes(&user);
         for (rule, step) in &self.steps {
-            let applied = apply(step, &mut user, catalogue).await?;
+            let applied = apply(step, &mut user, &before, catalogue).await?;
             applied.map_err(|error| EditError::Rule {
                 rule: shown_rule(rule),
                 error,
@@ -126,25 +127,31 @@ async fn prepare(rule: &[u8]) -> Result<Step, EditError> {
     })
 }
 
+fn hashes(user: &User) -> Vec<Arc<str>> {
+    user.passwords.iter().map(|it| Arc::from(&**it)).collect()
+}
+
+/// Applies one step. `before` has the user's hashes before the first.
 async fn apply(
     step: &Step,
     user: &mut User,
+    before: &[Arc<str>],
     catalogue: &Catalogue,
 ) -> Result<Result<(), RuleError>, Busy> {
-    let hashes = |user: &User| user.passwords.iter().map(|it| Arc::from(&**it)).collect();
     Ok(match step {
         Step::Rule(rule) => user.set(catalogue, rule),
         Step::Add(hash, digest) => {
-            if let Some(digest) = digest
-                && !user.passwords.is_empty()
-                && Passwords::shared()
-                    .find(*digest, hashes(user))
-                    .await?
-                    .is_some()
-            {
-                return Ok(Ok(()));
-            }
-            user.add_password(hash)
+            // Connections depend on the hash, so a password that `reset` has removed gets its old one.
+            let mut known = hashes(user);
+            let removed = before.iter().filter(|it| !known.contains(it));
+            known.extend(removed.cloned().collect::<Vec<_>>());
+            let found = match digest {
+                Some(digest) if !known.is_empty() => {
+                    Passwords::shared().find(*digest, known.clone()).await?
+                }
+                _ => None,
+            };
+            user.add_password(found.map_or(hash.as_str(), |at| &known[at]))
         }
         Step::RemoveHash(hash) => {
             let before = user.passwords.len();

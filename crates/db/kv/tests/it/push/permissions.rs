@@ -70,3 +70,15 @@ async fn invalidations_are_redirected_only_to_the_same_user() {
         assert!(reply.contains(expected), "{reply}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_definition_that_is_applied_again_keeps_the_users_connections() {
+    let (site, mut admin) = site().await;
+    let define = "ACL SETUSER app reset on >x +@all ~*";
+    assert_eq!(admin.retry(define).await, "OK");
+    let mut client = app(&site, "SET k v").await;
+    for line in [define, "ACL SETUSER app resetpass >new >x"] {
+        assert_eq!(admin.retry(line).await, "OK");
+        assert_eq!(client.retry("GET k").await, "v", "{line}");
+    }
+}
