@@ -327,6 +327,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(Keys::ONE)
         .docs("string", "6.2.0", "Returns the value and deletes the key."),
     Spec::write("delex", -2, delex)
+        .option_access(|request| (request.len() > 2).then_some(Access::BOTH))
         .flags(Flags::FAST)
         .keys(Keys::ONE)
         .docs(

@@ -191,6 +191,7 @@ fn dryrun(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
     }
     match allows(frontend, known, command, &wanted) {
         Ok(()) => out.ok(),
+        Err(_) if command.spec.flags.has(kv_commands::Flags::NO_AUTH) => out.ok(),
         Err(denied) => {
             let (why, reason, object) = explain(known, command, &wanted, denied);
             let (user, object) = (text(&known.name), text(&object));

@@ -146,7 +146,7 @@ pub(crate) fn allows(
     let first = 1 + usize::from(spec.name.contains('|'));
     known.user.check(&Asked {
         command: index,
-        first_argument: request.get(first),
+        first_argument: request.get(first).map(|it| split(it).1),
         keys: &keys,
     })?;
     // The patterns of `SORT BY` and `SORT GET` can name any key.

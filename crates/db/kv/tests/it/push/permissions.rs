@@ -82,3 +82,15 @@ async fn a_definition_that_is_applied_again_keeps_the_users_connections() {
         assert_eq!(client.retry("GET k").await, "v", "{line}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_comparison_needs_read_access_and_a_first_argument_holds_in_every_database() {
+    let (site, mut admin) = site().await;
+    let rules = "ACL SETUSER app resetkeys %W~w %R~r -@all +delex +select +get|r";
+    assert_eq!(admin.retry(rules).await, "OK");
+    assert_eq!(admin.call("ACL DRYRUN app auth x").await, "OK");
+    let mut client = app(&site, "SELECT 1").await;
+    assert!(!client.call("GET r").await.starts_with('-'));
+    assert_eq!(client.call("DELEX w").await, "0");
+    assert!(client.call("DELEX w IFEQ 1").await.starts_with("-NOPERM"));
+}
