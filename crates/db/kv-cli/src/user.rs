@@ -143,14 +143,19 @@ pub(crate) async fn run(args: UserArgs) -> Result<ExitCode> {
             name,
             rules,
             client,
-        } => change(&client, &name, rules).await?,
+        } => drop(change(&client, &name, rules).await?),
         Action::Deny {
             name,
             commands,
             client,
         } => {
             let rules = commands.iter().map(|command| format!("-{command}"));
-            change(&client, &name, rules.collect()).await?;
+            if change(&client, &name, rules.collect()).await?.rights.len() > 1 {
+                note!(
+                    "note: the user's selectors are unchanged and may still allow these commands; \
+                     `kontiki user allow NAME clearselectors` removes them"
+                );
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -178,11 +183,12 @@ async fn add(
     Ok(())
 }
 
-async fn change(client: &ClientArgs, name: &str, rules: Vec<String>) -> Result<()> {
+async fn change(client: &ClientArgs, name: &str, rules: Vec<String>) -> Result<User> {
     let connection = client.connect()?;
     let changed = connection.set_user(name, bytes(rules), UserScope::Present);
-    say!("{}", describe(&committed(changed.await)?));
-    Ok(())
+    let user = committed(changed.await)?;
+    say!("{}", describe(&user));
+    Ok(user)
 }
 
 fn words(words: &[&str]) -> Vec<String> {
