@@ -7,6 +7,7 @@
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use kv_core::SLOT_COUNT;
@@ -24,6 +25,24 @@ use crate::summary::Summary;
 
 /// More threads than this would be I/O-bound.
 const THREADS_MAX: usize = 4;
+
+/// The most memory that a thread takes in advance.
+const GRANT_BYTES_MAX: u64 = 64 << 10;
+
+/// The memory for records. The threads share it, because all data may be in the slots of one.
+struct Budget {
+    bytes_max: u64,
+    taken: AtomicU64,
+}
+
+impl Budget {
+    /// Takes the bytes that a thread has overdrawn and some more, as far as there are any.
+    fn take(&self, overdrawn: u64) -> u64 {
+        let wanted = overdrawn + (self.bytes_max / 256).clamp(1, GRANT_BYTES_MAX);
+        let before = self.taken.fetch_add(wanted, Ordering::Relaxed);
+        wanted.min(self.bytes_max.saturating_sub(before))
+    }
+}
 
 /// The result of one thread.
 #[derive(Default)]
@@ -66,7 +85,10 @@ fn read_all(disk: Arc<Disk>, saved: &Saved, options: &Options) -> Result<Store, 
     let threads = thread::available_parallelism()
         .map_or(1, NonZeroUsize::get)
         .min(THREADS_MAX);
-    let budget = options.memory_bytes_max.get() / threads as u64;
+    let budget = &Budget {
+        bytes_max: options.memory_bytes_max.get(),
+        taken: AtomicU64::new(0),
+    };
     let parts: Result<Vec<Loaded>, EngineError> = thread::scope(|scope| {
         let handles: Vec<_> = slot_ranges(threads)
             .map(|range| {
@@ -110,11 +132,11 @@ fn slot_ranges(count: usize) -> impl Iterator<Item = Range<u16>> {
     (0..count).map(move |part| bound(part)..bound(part + 1))
 }
 
-fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, EngineError> {
+fn load_range(disk: &Disk, range: Range<u16>, budget: &Budget) -> Result<Loaded, EngineError> {
     let mut loaded = Loaded::default();
     let (from, to) = (disk.slot_prefix(range.start), disk.slot_prefix(range.end));
     let (mut last_slot, mut entries) = (range.start, Vec::new());
-    let mut resident_bytes = 0;
+    let (mut resident_bytes, mut granted) = (0, 0);
     for pair in disk.keyspace()?.range::<[u8; PREFIX_BYTES], _>(from..to) {
         let pair = pair.into_inner();
         let (stored_key, stored) = pair.map_err(|error| disk.failed("read all records")(error))?;
@@ -136,7 +158,10 @@ fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, Eng
             loaded.counts.expiring.record(key, meta, true);
             loaded.deadlines.push((meta.expires_ms, Box::from(key)));
         }
-        if resident_bytes >= budget {
+        if resident_bytes >= granted && !loaded.is_partial {
+            granted += budget.take(resident_bytes - granted);
+        }
+        if resident_bytes >= granted {
             loaded.is_partial = true;
             continue;
         }
