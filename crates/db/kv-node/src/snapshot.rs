@@ -204,6 +204,8 @@ impl SnapshotThread {
                 },
                 Err(error) => {
                     tracing::warn!("could not store a snapshot chunk: {error}");
+                    // A partial snapshot must not keep a full disk full.
+                    receiver.discard(snapshot);
                     Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
                 }
             },
