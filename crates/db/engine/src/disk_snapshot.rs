@@ -1,4 +1,4 @@
-//! Snapshots that are read from the last checkpoint.
+//! Snapshots that are read from the last checkpoint, or written into a new generation.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use kv_core::SLOT_COUNT;
 use kv_core::layout::{split_key, split_value};
 use stdx::{LogIndex, Term};
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Saved};
 use crate::error::EngineError;
-use crate::snapshot::{Header, SnapshotSource, Writer};
+use crate::snapshot::{self, Header, SnapshotSource, Writer};
 
 /// The buffer is full once its records have this many bytes.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -92,4 +92,36 @@ impl SnapshotSource for DiskSnapshot {
     fn term(&self) -> Term {
         self.header.term
     }
+}
+
+/// Writes a snapshot into a new generation.
+pub(crate) fn receive(source: &mut dyn Read, target: &Disk) -> Result<Header, EngineError> {
+    let mut header = None;
+    target.change(|sink| {
+        let (mut saved, mut last) = (Saved::default(), None::<(u16, Vec<u8>)>);
+        let mut stored = Vec::new();
+        let read = snapshot::read(source, |key, meta, value| {
+            let slot = kv_core::hash_slot(key);
+            if last.as_ref().is_some_and(|(last_slot, last_key)| {
+                (slot, key) <= (*last_slot, last_key.as_slice())
+            }) {
+                return Err(EngineError::Snapshot {
+                    what: "its records are out of order",
+                });
+            }
+            last = Some((slot, key.to_vec()));
+            stored.clear();
+            kv_core::layout::put_header(&mut stored, meta);
+            stored.extend_from_slice(value);
+            saved.keys += 1;
+            saved.data_bytes += (key.len() + value.len()) as u64;
+            sink.put(slot, key, Some(&stored))
+        })?;
+        saved.applied = read.index;
+        saved.term = read.term;
+        saved.machine = read.machine.clone();
+        header = Some(read);
+        Ok(Some(saved))
+    })?;
+    Ok(header.expect("the change was made, so the header was read"))
 }

@@ -1,6 +1,7 @@
 //! The interface of storage engines.
 
 use std::io::Read;
+use std::sync::Arc;
 
 use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
@@ -99,6 +100,10 @@ pub trait Engine: Send + Sync {
     /// When the snapshot is damaged or can't be read (nothing is changed), or storage
     /// fails.
     fn install(&self, source: &mut dyn Read) -> Result<(LogIndex, Term), EngineError>;
+
+    /// Starts to load the records that [`Self::install`] left on disk, because they did not fit
+    /// into memory beside the old ones.
+    fn warm_up(self: Arc<Self>) {}
 
     /// The latest changes.
     fn history(&self) -> &History;

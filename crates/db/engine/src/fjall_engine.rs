@@ -14,21 +14,21 @@ use stdx::{ByteSize, LogIndex, Term};
 
 use crate::checkpoint::Cut;
 use crate::cursor::hash_key;
-use crate::disk::{Disk, Saved};
-use crate::disk_snapshot::DiskSnapshot;
+use crate::disk::Disk;
+use crate::disk_snapshot::{DiskSnapshot, receive};
 use crate::engine::{Engine, EngineStats};
 use crate::error::EngineError;
 use crate::fjall_view::FjallView;
 use crate::history::History;
 use crate::key_index::IndexOptions;
-use crate::load::load;
+use crate::load::{load, load_within};
 use crate::memory_snapshot::MemorySnapshot;
 use crate::options::{Budget, Options};
 use crate::preparation::{BackgroundBuild, Preparation};
 use crate::rendezvous::{Rendezvous, Waiting};
 use crate::reply_limit::ReplyLimit;
 use crate::slots::{Located, Slot, WARM_COUNT};
-use crate::snapshot::{self, Header, SnapshotSource};
+use crate::snapshot::SnapshotSource;
 use crate::state::State;
 use crate::store::{ChangedList, Checkpoint};
 use crate::view::{ReadView, Source};
@@ -475,38 +475,6 @@ impl FjallEngine {
         self.evict_to_limit();
         Ok(index)
     }
-
-    /// Writes a snapshot into a new generation.
-    fn receive(source: &mut dyn Read, target: &Disk) -> Result<Header, EngineError> {
-        let mut header = None;
-        target.change(|sink| {
-            let (mut saved, mut last) = (Saved::default(), None::<(u16, Vec<u8>)>);
-            let mut stored = Vec::new();
-            let read = snapshot::read(source, |key, meta, value| {
-                let slot = kv_core::hash_slot(key);
-                if last.as_ref().is_some_and(|(last_slot, last_key)| {
-                    (slot, key) <= (*last_slot, last_key.as_slice())
-                }) {
-                    return Err(EngineError::Snapshot {
-                        what: "its records are out of order",
-                    });
-                }
-                last = Some((slot, key.to_vec()));
-                stored.clear();
-                kv_core::layout::put_header(&mut stored, meta);
-                stored.extend_from_slice(value);
-                saved.keys += 1;
-                saved.data_bytes += (key.len() + value.len()) as u64;
-                sink.put(slot, key, Some(&stored))
-            })?;
-            saved.applied = read.index;
-            saved.term = read.term;
-            saved.machine = read.machine.clone();
-            header = Some(read);
-            Ok(Some(saved))
-        })?;
-        Ok(header.expect("the change was made, so the header was read"))
-    }
 }
 
 fn reference_of(hash: u64) -> usize {
@@ -601,12 +569,11 @@ impl Engine for FjallEngine {
         self.check_poisoned()?;
         let old = Arc::clone(&self.state.read().store.disk);
         let target = Arc::new(old.next_generation(&self.dir, &self.options)?);
-        let header = Self::receive(source, &target)?;
-        let options = Options {
-            memory_bytes_max: ByteSize::bytes(self.memory_bytes_max()),
-            ..self.options
-        };
-        let (store, saved) = load(Arc::clone(&target), &options, u64::MAX)?;
+        let header = receive(source, &target)?;
+        // The old records are served until the new ones replace them.
+        let resident_bytes = self.state.read().store.resident_bytes;
+        let free = self.memory_bytes_max().saturating_sub(resident_bytes);
+        let (store, saved) = load_within(Arc::clone(&target), &self.options, free)?;
         self.poison_on_error(target.promote(&self.dir, &old))?;
         let mut next = State::new(store, saved);
         let mut state = self.state.write();
@@ -620,6 +587,10 @@ impl Engine for FjallEngine {
         between_entries.changes.begin(machine.slots(), is_quiet);
         self.history.publish(&Effects::reset(header.index));
         Ok((header.index, header.term))
+    }
+
+    fn warm_up(self: Arc<Self>) {
+        self.warm_up_in_background();
     }
 
     fn history(&self) -> &History {

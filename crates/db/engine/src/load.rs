@@ -12,6 +12,7 @@ use std::thread;
 
 use kv_core::SLOT_COUNT;
 use kv_core::layout::{PREFIX_BYTES, split_key, split_value};
+use stdx::ByteSize;
 
 use crate::deadlines::{Deadline, Deadlines};
 use crate::disk::{Disk, Saved};
@@ -77,6 +78,21 @@ pub(crate) fn load(
     store.disk.clear_suspicion()?;
     // Makes a checkpoint due, so that the next open has a summary.
     store.dirty_bytes = u64::from(lacks_summary);
+    Ok((store, saved))
+}
+
+/// Reads and checks all records of a disk, but leaves those beyond `bytes_max` to the warm-up.
+pub(crate) fn load_within(
+    disk: Arc<Disk>,
+    options: &Options,
+    bytes_max: u64,
+) -> Result<(Store, Saved), EngineError> {
+    let options = Options {
+        memory_bytes_max: ByteSize::bytes(bytes_max),
+        ..*options
+    };
+    let (mut store, saved) = load(disk, &options, u64::MAX)?;
+    store.unloaded_from = (!store.complete).then(|| store.disk.slot_prefix(0).to_vec());
     Ok((store, saved))
 }
 

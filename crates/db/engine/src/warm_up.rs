@@ -59,8 +59,9 @@ impl FjallEngine {
         });
     }
 
-    /// Loads some of what [`Self::open_lazily`] left on disk, within the memory budget. Returns
-    /// whether more is left. No result of a read or of an entry depends on the progress.
+    /// Loads some of what [`Self::open_lazily`] or a snapshot installation left on disk, within the
+    /// memory budget. Returns whether more is left. No result of a read or of an entry depends on
+    /// the progress.
     ///
     /// # Errors
     ///
@@ -81,7 +82,9 @@ impl FjallEngine {
         drop(state);
         let records = Records::read(&disk, &from)?;
         let store = &mut self.state.write().store;
-        if store.checkpoints_ended == ended && store.unloaded_from == Some(from) {
+        // A snapshot replaces the store, and with it the count of checkpoints.
+        let is_current = Arc::ptr_eq(&store.disk, &disk) && store.checkpoints_ended == ended;
+        if is_current && store.unloaded_from == Some(from) {
             store.add_loaded(records, self.memory_bytes_max())?;
         }
         Ok(store.is_warming_up())
@@ -125,10 +128,6 @@ impl Store {
     }
 
     fn add_loaded(&mut self, records: Records, memory_bytes_max: u64) -> Result<(), EngineError> {
-        if self.resident_bytes + records.memory_bytes > memory_bytes_max {
-            self.unloaded_from = None;
-            return Ok(());
-        }
         let mut last_slot = None;
         for (slot, hash, entry) in records.entries {
             let entries = self.slots.slot_mut(slot);
@@ -137,6 +136,10 @@ impl Store {
             }
             let is_same = |it: &Entry| it.key() == entry.key();
             if entries.table(hash).find(hash, is_same).is_none() {
+                if self.resident_bytes + entry.memory_bytes() > memory_bytes_max {
+                    self.unloaded_from = None;
+                    return Ok(());
+                }
                 self.resident_keys += 1;
                 self.resident_bytes += entry.memory_bytes();
                 entries.insert(hash, entry);

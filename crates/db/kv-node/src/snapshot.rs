@@ -209,21 +209,7 @@ impl SnapshotThread {
                     Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
                 }
             },
-            Job::Install {
-                group,
-                snapshot,
-                base,
-            } => match receiver.install(engine, group, snapshot, &base)? {
-                Ok(()) => Control::Installed {
-                    group,
-                    snapshot,
-                    index: base.index,
-                },
-                Err(error) => {
-                    tracing::warn!("could not install a snapshot: {error}; asking again");
-                    Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
-                }
-            },
+            Job::Install { snapshot, base, .. } => install(replica, receiver, snapshot, &base)?,
             Job::Discard { snapshot, .. } => {
                 receiver.discard(snapshot);
                 return Ok(());
@@ -240,4 +226,29 @@ impl SnapshotThread {
         self.shared.inbox.control(answer);
         Ok(())
     }
+}
+
+/// Installs a snapshot that has arrived, and returns the result for the Raft thread.
+fn install(
+    replica: &Replica,
+    receiver: &mut Receiver,
+    snapshot: SnapshotId,
+    base: &LogBase,
+) -> Result<Control, String> {
+    let (group, index) = (replica.group, base.index);
+    let installed = receiver.install(&*replica.engine, group, snapshot, base);
+    Ok(match installed? {
+        Ok(()) => {
+            Arc::clone(&replica.engine).warm_up();
+            Control::Installed {
+                group,
+                snapshot,
+                index,
+            }
+        }
+        Err(error) => {
+            tracing::warn!("could not install a snapshot: {error}; asking again");
+            Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
+        }
+    })
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use engine::{Bookmark, Engine, FjallEngine, MemoryEngine, Options};
+use engine::{Bookmark, Budget, Engine, FjallEngine, MemoryEngine, Options};
 use kv_core::layout::{KIND_STATE, STATE_SLOT, prefix, take_record};
 use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::shards::ShiftStep;
@@ -220,6 +220,34 @@ fn a_checkpoint_of_an_earlier_release_costs_one_full_read() {
         );
         assert_eq!(real.view().len(), model.view().len());
     }
+}
+
+#[test]
+fn a_snapshot_shares_the_memory_budget_with_the_records_that_it_replaces() {
+    let dir = temporary();
+    let (real, model) = restarted(dir.path());
+    warm_up(&real);
+    let bytes = real.stats().resident_bytes;
+    real.set_budget(Budget {
+        memory_bytes_max: ByteSize::bytes(bytes + bytes / 4),
+        history_bytes_max: Options::default().history_bytes_max,
+    });
+    apply(&model, 1, &expiring(&key(5), 9_000));
+    real.install(&mut model.snapshot().unwrap()).unwrap();
+    assert!(real.stats().resident_bytes < bytes / 2);
+    let write = expiring(b"meanwhile", 9_000);
+    assert_eq!(apply(&real, 2, &write), apply(&model, 2, &write));
+
+    let real = Arc::new(real);
+    Arc::clone(&real).warm_up();
+    eventually("all records are loaded", || {
+        real.stats().resident_keys == KEYS + 2
+    });
+    warm_up(&real);
+    let reads = real.stats().disk_reads;
+    assert!(!real.view().exists(b"absent").unwrap());
+    assert_eq!(real.stats().disk_reads, reads);
+    assert_eq!(bytes_of(&*real), bytes_of(&model));
 }
 
 #[test]

@@ -87,6 +87,7 @@ pub(crate) fn recover(
     for (group, engine) in ids.iter().zip(&engines) {
         let snapshots = group_dir(data.path(), *group).join("snapshots");
         if let Some(installation) = snapshot::pending_installation(&snapshots, &**engine)? {
+            Arc::clone(engine).warm_up();
             let base_index = groups.get(group).map_or(LogIndex::ZERO, |it| it.base.index);
             if base_index < installation.base.index {
                 write_base(&mut *log, *group, &installation.base)?;
