@@ -11,6 +11,7 @@ mod send;
 pub(crate) use receive::{clean_up, pending_installation};
 
 use core::mem;
+use core::sync::atomic::Ordering;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
@@ -236,7 +237,9 @@ fn install(
     base: &LogBase,
 ) -> Result<Control, String> {
     let (group, index) = (replica.group, base.index);
+    replica.is_installing.store(true, Ordering::Release);
     let installed = receiver.install(&*replica.engine, group, snapshot, base);
+    replica.is_installing.store(false, Ordering::Release);
     Ok(match installed? {
         Ok(()) => {
             Arc::clone(&replica.engine).warm_up();

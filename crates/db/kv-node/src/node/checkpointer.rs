@@ -184,6 +184,10 @@ impl CheckpointThread {
             let shares = Shares::of(&self.shared.config, &stats, logged.collect());
             let history_file = self.has_room_for_history().then_some(&history_file);
             for (replica, stats) in replicas.iter().zip(&stats) {
+                // Waiting for one group would delay the others, and the check of the disk.
+                if replica.is_installing.load(Ordering::Acquire) {
+                    continue;
+                }
                 replica.engine.set_budget(shares.engine);
                 let past = pasts.entry(replica.group).or_insert_with(Past::default);
                 compress_history(replica, past, history_file);

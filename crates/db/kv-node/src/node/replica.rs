@@ -30,6 +30,8 @@ pub(crate) struct Replica {
     pub(crate) blocking_permits: BlockingPermits,
     /// Bytes of all entries applied since the start.
     pub(crate) applied_bytes: AtomicU64,
+    /// A snapshot is being installed, which holds the engine's checkpoint lock.
+    pub(crate) is_installing: AtomicBool,
     /// The group has moved to other nodes: this replica must get no requests.
     is_retired: AtomicBool,
     pub(super) needs_full_peer: AtomicBool,
@@ -65,6 +67,7 @@ impl Replica {
             waiters,
             blocking_permits: BlockingPermits::default(),
             applied_bytes: AtomicU64::new(0),
+            is_installing: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
             needs_full_peer: AtomicBool::new(false),
             used: watch::Sender::new(()),
