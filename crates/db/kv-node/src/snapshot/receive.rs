@@ -127,15 +127,18 @@ impl Receiver {
         let Some(receiving) = complete else {
             return Err(InstallError::Incomplete);
         };
-        receiving.file.sync_all()?;
-        let data = self.dir.join("install.data");
-        fs::rename(self.dir.join("receiving"), &data)?;
-        files::sync_names_around(&data)?;
+        // A snapshot that cannot be installed must not keep a full disk full.
+        let (chunks, data) = (self.dir.join("receiving"), self.dir.join("install.data"));
+        (receiving.file.sync_all())
+            .and_then(|()| fs::rename(&chunks, &data))
+            .inspect_err(|_| remove(&chunks))?;
         let meta = Installation {
             group,
             base: base.clone(),
         };
-        files::replace(&self.dir.join("install.meta"), &meta.encode())?;
+        files::sync_names_around(&data)
+            .and_then(|()| files::replace(&self.dir.join("install.meta"), &meta.encode()))
+            .inspect_err(|_| self.forget())?;
         Ok(())
     }
 
@@ -386,6 +389,26 @@ mod tests {
             .unwrap()
             .unwrap();
         assert_eq!(engine.applied(), LogIndex::new(1));
+    }
+
+    #[test]
+    fn a_snapshot_that_is_not_installed_leaves_no_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = || fs::read_dir(dir.path()).unwrap().count();
+        let mut receiver = receive(dir.path());
+        receiver.discard(SnapshotId(8));
+        assert_eq!(files(), 1);
+        receiver.discard(SnapshotId(9));
+        assert_eq!(files(), 0);
+        for blocked in ["install.data", "install.meta"] {
+            let (mut receiver, blocked) = (receive(dir.path()), dir.path().join(blocked));
+            fs::create_dir(&blocked).unwrap();
+            let engine = MemoryEngine::new();
+            let failed = receiver.install(&engine, GroupId::new(1), SnapshotId(9), &base());
+            assert!(matches!(failed, Ok(Err(InstallError::Io(_)))));
+            fs::remove_dir(&blocked).unwrap();
+            assert_eq!(files(), 0);
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use stdx::{LogIndex, NodeId};
 use thiserror::Error;
 
 use crate::clock;
+use crate::disk::free_bytes;
 use crate::snapshot::ChunkRequest;
 
 /// Files kept at once; a follower whose file is gone starts over with a newer one.
@@ -27,6 +28,8 @@ pub(super) enum SendError {
     Io(#[from] io::Error),
     #[error("the snapshot is no longer available")]
     Gone,
+    #[error("it needs {} MiB of disk space, and {} MiB are free", needed >> 20, free >> 20)]
+    NoSpace { needed: u64, free: u64 },
 }
 
 /// A snapshot in a file.
@@ -102,6 +105,11 @@ impl Spools {
         while self.spools.len() >= SPOOLS_MAX {
             remove(&self.spools.remove(0));
         }
+        // A failed attempt would fill the disk, and the log's writes would fail meanwhile.
+        let needed = engine.stats().data_bytes;
+        if let Some(free) = free_bytes(&self.dir).ok().filter(|free| *free < needed) {
+            return Err(SendError::NoSpace { needed, free });
+        }
         let mut source = engine.snapshot()?;
         // A unique id: the wall clock, plus sub-millisecond bits of the boot clock.
         let id = (clock::wall_ms() << 10) | ((clock::now().as_nanos() >> 10) & 0x3ff);
@@ -168,5 +176,30 @@ fn remove(spool: &Spool) {
 impl Drop for Spools {
     fn drop(&mut self) {
         self.spools.iter().for_each(remove);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::MemoryEngine;
+    use stdx::Term;
+    use testkit::SmallDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_does_not_fit_is_not_begun() {
+        let Some(disk) = SmallDisk::mount("size=1m") else {
+            return;
+        };
+        let (engine, mut payload) = (MemoryEngine::new(), BytesMut::new());
+        kv_core::begin_payload(&mut payload, 1);
+        kv_core::encode_put(&mut payload, b"key", &vec![0; 2 << 20]);
+        (engine.apply(LogIndex::new(1), Term::new(1), &payload, None)).unwrap();
+        let error = Spools::new(disk.path().to_owned()).spool(&engine);
+        assert_eq!(
+            error.unwrap_err().to_string(),
+            "it needs 2 MiB of disk space, and 1 MiB are free"
+        );
     }
 }
