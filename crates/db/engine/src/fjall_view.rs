@@ -26,6 +26,9 @@ use crate::store::Store;
 
 /// Keys per step of an iteration that reads the disk, where each step reads a whole slot's keys.
 const DISK_STEP_COUNT: usize = 1_024;
+/// A large slot is returned in about this many steps, as far as [`DISK_STEP_BYTES`] of keys allow.
+const DISK_STEPS_PER_SLOT: u64 = 16;
+const DISK_STEP_BYTES: usize = 8 << 20;
 
 /// A view of a [`FjallEngine`].
 #[derive(Debug)]
@@ -108,7 +111,11 @@ impl<'a> FjallView<'a> {
         while let Some(position) = at {
             let (keys, end) = match &mut disk {
                 None => self.keys_in_memory(position),
-                Some(disk) => (self.keys_anywhere(position, disk)?, None),
+                Some(disk) => {
+                    let keys = self.keys_anywhere(position, disk)?;
+                    left = left.max(self.least_disk_step(position.slot, &keys));
+                    (keys, None)
+                }
             };
             let (step, next) = take_step(keys, left);
             left = left.saturating_sub(step.len());
@@ -125,6 +132,14 @@ impl<'a> FjallView<'a> {
         }
         page.cursor = at.map_or(0, Position::cursor);
         Ok(page)
+    }
+
+    /// The keys that a step should take, so that reading a slot once per step is not quadratic.
+    fn least_disk_step(&self, slot: u16, keys: &OrderedKeys<'_>) -> usize {
+        let bytes: usize = keys.iter().map(|(_, key)| key.len()).sum();
+        let fitting = DISK_STEP_BYTES / (1 + bytes / keys.len().max(1));
+        let share = self.count_in_slot(slot) / DISK_STEPS_PER_SLOT;
+        usize::try_from(share).map_or(fitting, |share| share.min(fitting))
     }
 
     /// Some keys of a slot from a position on, and the order at which to resume.
@@ -153,9 +168,14 @@ impl<'a> FjallView<'a> {
             position.order,
         );
         while let Some(key) = disk.next_in(position.slot)? {
-            let is_answer = may_be_hidden(&key) && disk.disk.has_answer(position.slot, &key)?;
-            if slots.find(Located::new(&key)).is_none() && !is_answer {
-                keys.extend(from_order([Cow::Owned(key)], position.order));
+            let located = Located::new(&key);
+            let order = order_of(located.hash);
+            // The check that reads the disk comes last.
+            if order >= position.order
+                && slots.find(located).is_none()
+                && !(may_be_hidden(&key) && disk.disk.has_answer(position.slot, &key)?)
+            {
+                keys.push((order, Cow::Owned(key)));
             }
         }
         Ok(keys)

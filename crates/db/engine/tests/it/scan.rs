@@ -105,3 +105,24 @@ fn a_filter_and_a_foreign_cursor() {
     let page = view.list(&ListQuery::new(b"key:", None, 0)).unwrap();
     assert_eq!((page.items.len(), page.more), (0, true));
 }
+
+#[test]
+fn a_large_slot_on_disk_is_read_a_bounded_number_of_times() {
+    const KEYS: usize = 48_000;
+    let dir = temporary();
+    let options = Options {
+        memory_bytes_max: ByteSize::bytes(0),
+        ..Options::default()
+    };
+    let engine = FjallEngine::open(dir.path(), options).unwrap();
+    put_all(&engine, (0..KEYS).map(|number| format!("{{tag}}{number}")));
+    engine.checkpoint().unwrap();
+    assert_eq!(engine.stats().resident_keys, 0);
+    let (mut cursor, mut steps, mut keys) = (0, 0, 0);
+    while steps == 0 || cursor != 0 {
+        let page = engine.view().scan(cursor, 10, &|_| true).unwrap();
+        (cursor, steps, keys) = (page.cursor, steps + 1, keys + page.keys.len());
+    }
+    assert_eq!(keys, KEYS);
+    assert!(steps <= 17, "{steps}");
+}
