@@ -17,6 +17,10 @@ use tonic::Status;
 
 use super::{status, txn};
 
+/// The cursor after the empty key, which Redis clients can write. An empty cursor would end the
+/// listing, so this is a reserved name, which no key has.
+const AFTER_EMPTY_KEY: &[u8] = b"\0\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4\0";
+
 pub(super) fn failure(status: &Status) -> OperationResult {
     OperationResult::Failure(pb::Failure {
         code: status.code() as i32,
@@ -308,7 +312,11 @@ pub(super) const fn value(time: ClusterTime, bytes: Bytes, meta: Meta) -> pb::Va
 pub(super) fn query(request: &pb::ListRequest) -> ListQuery<'_> {
     ListQuery {
         prefix: &request.prefix,
-        after: Some(&*request.after).filter(|after| !after.is_empty()),
+        after: match &*request.after {
+            [] => None,
+            AFTER_EMPTY_KEY => Some(&[]),
+            key => Some(key),
+        },
         limit: match usize::try_from(request.limit) {
             Ok(limit @ 1..=LIST_ITEMS_MAX) => limit,
             _ => LIST_ITEMS_MAX,
@@ -321,6 +329,7 @@ pub(super) fn query(request: &pb::ListRequest) -> ListQuery<'_> {
 /// that clients accept, unless a single value is that long.
 pub(super) fn listing(page: ListPage, keys_only: bool) -> pb::ListResponse {
     let next = match page.items.last() {
+        Some(last) if page.more && last.key.is_empty() => Bytes::from_static(AFTER_EMPTY_KEY),
         Some(last) if page.more => last.key.clone(),
         _ => Bytes::new(),
     };

@@ -7,6 +7,7 @@ use kv::client::{
     Client, Consistency, Expected, Expiry, Listing, Operation, Options, Outcome, Swap, operation,
     operation_result,
 };
+use kv_core::collections::is_reserved;
 use kv_proto::kv::v1 as pb;
 use kv_proto::kv::v1::kv_client::KvClient;
 use tonic::Code;
@@ -109,6 +110,27 @@ async fn listing_goes_page_by_page_in_order() {
         (keys, pages),
         (expected.into_iter().map(Bytes::from).collect(), 3)
     );
+    frontends.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_continues_after_the_empty_key() {
+    let frontends = Frontends::open().await;
+    (frontends.connect()).call(&["MSET", "", "v", "\0", "v", "a", "v"]);
+    let (client, mut keys) = (client(&frontends), Vec::new());
+    let mut listing = Listing {
+        limit: Some(1),
+        ..Listing::default()
+    };
+    for _ in 0..3 {
+        let page = client.list(&listing).await.unwrap();
+        keys.extend(page.entries.into_iter().map(|(key, _)| key));
+        listing.after = page.next;
+        let is_key = |cursor: &Bytes| keys.contains(cursor);
+        assert!((listing.after.iter()).all(|it| is_key(it) || is_reserved(it)));
+    }
+    assert_eq!(keys, ["", "\0", "a"]);
+    assert_eq!(listing.after, None);
     frontends.close().await;
 }
 

@@ -9,6 +9,12 @@ use crate::actors::{Answer, Collection, Operation, Query};
 const PAGE_KEYS: usize = 10_000;
 const PAGE_BYTES: usize = 2 << 20;
 
+/// A page never ends at the empty name: continuing after that would start again.
+fn is_full(page: &[(Bytes, Bytes)], limit: usize, bytes: usize) -> bool {
+    (page.len() >= limit.min(PAGE_KEYS) || bytes >= PAGE_BYTES)
+        && !page.last().is_some_and(|(name, _)| name.is_empty())
+}
+
 impl Query {
     pub(super) fn read(&self, operation: Operation, session: &mut Session) -> Answer {
         let replica = &self.replica;
@@ -26,7 +32,7 @@ impl Query {
                 // The session has also seen the deletions that a page leaves out.
                 let rows = rows.inspect(&mut see);
                 for (row, value) in rows.filter_map(|row| Some((row, row.to_value()?))) {
-                    if page.len() == limit.min(PAGE_KEYS) || bytes >= PAGE_BYTES {
+                    if is_full(&page, limit, bytes) {
                         return Answer::Entries(page, true);
                     }
                     bytes += row.name.len() + value.len();
@@ -39,7 +45,7 @@ impl Query {
                 let rows = replica.member_rows_with_tombstones(&set, after.as_deref());
                 let rows = rows.inspect(|(_, row)| see(row));
                 for (name, _) in rows.filter(|(_, row)| row.value.is_some()) {
-                    if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
+                    if is_full(&page, PAGE_KEYS, bytes) {
                         return Answer::Entries(page, true);
                     }
                     bytes += name.len();
@@ -67,12 +73,25 @@ impl Query {
         };
         let (mut page, mut bytes) = (Vec::new(), 0);
         for name in self.replica.names(space, after) {
-            if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
+            if is_full(&page, PAGE_KEYS, bytes) {
                 return Answer::Entries(page, true);
             }
             bytes += name.len();
             page.push((name, Bytes::new()));
         }
         Answer::Entries(page, false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_does_not_end_at_the_empty_name() {
+        let page = ["", "a"].map(|name| (Bytes::from(name), Bytes::new()));
+        assert!(!is_full(&page[..1], 1, PAGE_BYTES));
+        assert!(is_full(&page, 1, 0));
+        assert!(is_full(&page[1..], 1, 0));
     }
 }
