@@ -139,6 +139,8 @@ impl At {
             let cause = match (status.message(), status.code()) {
                 ("", Code::Unimplemented) => "this port does not serve the request",
                 ("", code) => code.description(),
+                // All that hyper says about a reset connection or an unanswered keepalive.
+                ("http2 error", _) => "the connection broke, or the region stopped responding",
                 (message, _) => message,
             };
             let hint = match status.code() {
