@@ -200,7 +200,7 @@ pub(super) fn aside(
     let is_index = |name: &str| name.is_empty() || name == "Unnamed: 0";
     if columns.count > 1 && name.is_some_and(is_index) {
         // The numbers may repeat, as after `pandas.concat`.
-        let is_numbered = cells(0).all(|cell| integer(cell).is_some());
+        let is_numbered = cells(0).all(|cell| is_whole(cell));
         let is_text = !cells(0).any(|cell| is_number(cell));
         if is_index_unnamed || is_text || is_numbered {
             aside.push(0);
@@ -219,6 +219,12 @@ pub(super) fn aside(
         }
     }
     aside
+}
+
+/// Whether a cell is an integer, also in the form `3.0` of a floating-point index.
+fn is_whole(cell: &[u8]) -> bool {
+    let mut parts = cell.splitn(2, |byte| b".,".contains(byte));
+    parts.next().and_then(integer).is_some() && parts.flatten().all(|byte| *byte == b'0')
 }
 
 /// Refuses a column that is given by its number, if this file has it elsewhere than the first one.

@@ -514,7 +514,11 @@ fn warn(
     let counted: Option<Vec<i64>> = points.iter().map(|row| integer(row.first()?)).collect();
     let counted = counted.unwrap_or_default();
     let counts = counted.len() >= COUNTED_MIN && matches!(counted[0], 0 | 1) && follow(&counted);
-    if counts && take.len() > 1 && take.contains(&0) && reading.columns.is_empty() {
+    let is_doubtful = take.len() > 1 && take.contains(&0) && reading.columns.is_empty();
+    if is_doubtful && columns.names.first().is_some_and(String::is_empty) {
+        let note = "has no name for its first column; if that is a row index, pass --drop 1";
+        notes.push(note.to_owned());
+    } else if is_doubtful && counts {
         notes.push(format!(
             "has row numbers in {}; if they are not a coordinate, leave it out with --drop {}",
             columns.label(0),

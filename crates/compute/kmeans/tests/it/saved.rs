@@ -169,6 +169,12 @@ fn what_programs_write_around_the_points_is_left_out() {
     assert_eq!(dataset.names(), ["a", "b", "c"]);
     let r = format!("\"\",\"a\",\"b\",\"c\"\n{}", numbered(1, "\""));
     check(&world, "r.csv", r, &auto);
+    let lines = numbered(0, "");
+    let floats = lines
+        .lines()
+        .map(|line| line.replacen(',', ".0,", 1) + "\n");
+    let floats = format!(",a,b,c\n{}", String::from_iter(floats));
+    check(&world, "floats.csv", floats, &auto);
 
     let title = format!("Sizes of 2024,,\n,,\na,\"b\n(cm)\",c\n{},,\n,,\n", plain());
     let dataset = check(&world, "title.csv", title, &auto);
