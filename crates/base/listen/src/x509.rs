@@ -8,6 +8,7 @@ use rustls::pki_types::pem::PemObject as _;
 const BOOLEAN: u8 = 0x01;
 const OCTET_STRING: u8 = 0x04;
 const OBJECT_ID: u8 = 0x06;
+const UTC_TIME: u8 = 0x17;
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const VERSION: u8 = 0xa0;
@@ -29,6 +30,8 @@ pub struct IssuerFields {
     pub key_id: Option<Vec<u8>>,
     /// It may sign certificates: it says `CA:TRUE`, or is a version 1 certificate.
     pub is_ca: bool,
+    /// The day on which it expires, as `YYYY-MM-DD` in UTC.
+    pub last_day: Option<String>,
 }
 
 /// One attribute of a distinguished name, such as `O=Example`.
@@ -60,6 +63,7 @@ impl IssuerFields {
             subject: subject.collect(),
             key_id: key_id.map(|(id, _)| id.to_vec()),
             is_ca: fields.is_version_1 || fields.is_ca(),
+            last_day: last_day(fields.validity),
         })
     }
 }
@@ -70,6 +74,7 @@ pub(crate) struct Fields<'a> {
     pub(crate) is_version_1: bool,
     pub(crate) issuer: &'a [u8],
     pub(crate) subject: &'a [u8],
+    validity: &'a [u8],
     extensions: &'a [u8],
 }
 
@@ -81,13 +86,15 @@ impl<'a> Fields<'a> {
         // Serial number, signature algorithm, issuer, validity, subject, public key, the rest.
         let mut parts = elements(version.map_or(body, |(_, rest)| rest));
         let (_, issuer) = parts.nth(2)?;
-        let (_, subject) = parts.nth(1)?;
+        let (_, validity) = parts.next()?;
+        let (_, subject) = parts.next()?;
         let extensions = parts.find(|(tag, _)| *tag == EXTENSIONS);
         let extensions = extensions.and_then(|(_, list)| take(list, SEQUENCE));
         Some(Self {
             is_version_1: version.is_none(),
             issuer,
             subject,
+            validity,
             extensions: extensions.map_or(&[], |(list, _)| list),
         })
     }
@@ -110,6 +117,19 @@ impl<'a> Fields<'a> {
             elements(rest).last().map(|(_, value)| value)
         })
     }
+}
+
+/// The date of `notAfter`. Two-digit years are 1950 to 2049 (RFC 5280, section 4.1.2.5.1).
+fn last_day(validity: &[u8]) -> Option<String> {
+    let (tag, time) = elements(validity).nth(1)?;
+    let time = str::from_utf8(time).ok()?;
+    let (century, time) = match tag {
+        UTC_TIME if time < "50" => ("20", time),
+        UTC_TIME => ("19", time),
+        _ => time.split_at_checked(2)?,
+    };
+    let (year, month, day) = (time.get(..2)?, time.get(2..4)?, time.get(4..6)?);
+    Some(format!("{century}{year}-{month}-{day}"))
 }
 
 /// The common name in a distinguished name. Names are compared as bytes, whatever the string type.

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use cli_base::say;
+use cli_base::{note, say};
 
 pub(crate) use authority::{Authority, Holder};
 
@@ -124,7 +124,15 @@ fn issue(
         }
         None => PathBuf::from(name),
     };
-    Authority::open(&common.ca)?.issue(&out, holder, days)?;
+    let authority = Authority::open(&common.ca)?;
+    let outlived = authority.expires_within(days)?;
+    authority.issue(&out, holder, days)?;
+    if let Some(day) = outlived {
+        note!(
+            "warning: the CA expires first, on {day}; clients that use OpenSSL refuse this \
+             certificate from then on"
+        );
+    }
     say!(
         "{} has a certificate for {name}, valid for {days} days: pass it to --tls-dir",
         out.display()

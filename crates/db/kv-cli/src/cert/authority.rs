@@ -33,6 +33,8 @@ pub(crate) struct Authority {
     certificate: String,
     /// The certificate has a subject key identifier that issued certificates can refer to.
     has_key_id: bool,
+    /// See [`IssuerFields::last_day`].
+    last_day: Option<String>,
 }
 
 /// The subject of a certificate.
@@ -71,11 +73,13 @@ impl Authority {
                 stage(Staged::new, &path, &certificate)?,
             ],
         )?;
+        let last_day = Some(params.not_after.date().to_string());
         let issuer = Issuer::new(params, key);
         Ok(Self {
             issuer,
             certificate,
             has_key_id: true,
+            last_day,
         })
     }
 
@@ -122,7 +126,14 @@ impl Authority {
             issuer: Issuer::new(params, key),
             certificate,
             has_key_id,
+            last_day: fields.last_day,
         })
+    }
+
+    /// The CA's last day, if a certificate that is issued now for `days` outlives it.
+    pub(crate) fn expires_within(&self, days: u32) -> Result<Option<&str>> {
+        let end = params("any", days)?.not_after.date().to_string();
+        Ok(self.last_day.as_deref().filter(|day| *day < end.as_str()))
     }
 
     /// Puts a certificate, its key and the authority's certificate into a directory.
@@ -276,6 +287,19 @@ mod tests {
         authority.issue(&dir, &holder, 1).unwrap_err();
         assert_eq!(read(), old);
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 4);
+    }
+
+    #[test]
+    fn a_certificate_that_outlives_its_authority_is_noticed() {
+        // Dates from 2050 on have another encoding.
+        for days in [30, 30_000] {
+            let dir = tempfile::tempdir().unwrap();
+            let made = Authority::make(dir.path(), days).unwrap();
+            let opened = Authority::open(dir.path()).unwrap();
+            assert_eq!(opened.expires_within(days - 1).unwrap(), None);
+            let last_day = opened.expires_within(days + 1).unwrap();
+            assert_eq!(last_day, Some(&*made.last_day.unwrap()));
+        }
     }
 
     #[test]
