@@ -152,6 +152,11 @@ pub trait Engine: Send + Sync {
         false
     }
 
+    /// Whether an apply or a checkpoint is waiting for a [view](Self::view) to end. Never blocks.
+    fn waits_for_readers(&self) -> bool {
+        false
+    }
+
     /// Changes the memory budget. An engine with a disk evicts records to meet it.
     fn set_budget(&self, budget: Budget) {
         self.history().limit(budget.history_bytes_max);

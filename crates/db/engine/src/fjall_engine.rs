@@ -631,6 +631,11 @@ impl Engine for FjallEngine {
             && !self.barriers.is_open()
     }
 
+    fn waits_for_readers(&self) -> bool {
+        // A waiting writer counts as the owner. A recursive read passes it while others are reading.
+        self.state.is_locked_exclusive() && self.state.try_read_recursive().is_some()
+    }
+
     fn set_budget(&self, budget: Budget) {
         self.history.limit(budget.history_bytes_max);
         let bytes_max = budget.memory_bytes_max.get();

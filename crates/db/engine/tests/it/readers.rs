@@ -111,3 +111,18 @@ fn nothing_that_was_read_is_unread_while_records_move_between_memory_and_disk() 
     assert!(stats.disk_reads > 0, "{stats:?}");
     assert!(stats.checkpoints > 1, "{stats:?}");
 }
+
+#[test]
+fn an_apply_that_waits_for_a_view_is_reported() {
+    let dir = temporary();
+    let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
+    let (payload, index) = (increments(&mut Prng::from_seed(1)), engine.applied().next());
+    let view = engine.view();
+    assert!(!engine.waits_for_readers());
+    thread::scope(|scope| {
+        scope.spawn(|| engine.apply(index, Term::new(1), &payload, None).unwrap());
+        testkit::eventually("the apply waits", || engine.waits_for_readers());
+        drop(view);
+    });
+    assert!(!engine.waits_for_readers());
+}

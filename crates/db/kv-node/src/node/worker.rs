@@ -482,6 +482,11 @@ impl Worker {
                 group.host.replies.flush();
             }
             self.send(&mut groups);
+            // A checkpoint that waits for a long read also delays this thread's own views.
+            if now == began {
+                now = self.after_apply(now);
+                busy |= now > began;
+            }
             if now > began {
                 // The next round tells all groups of the pause.
                 groups.wake_all();
@@ -504,7 +509,7 @@ impl Worker {
         Ok(())
     }
 
-    /// The time of the turn, which stands still unless an apply has delayed the heartbeats.
+    /// The time of the turn, which stands still unless the turn has delayed the heartbeats.
     fn after_apply(&self, now: Instant) -> Instant {
         let later = clock::now();
         let is_long = later.since(now) >= self.shared.config.raft.heartbeat_interval;

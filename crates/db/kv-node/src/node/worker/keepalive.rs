@@ -5,8 +5,9 @@
 //! entry. So another thread repeats the last message to each peer meanwhile. Raft tolerates
 //! duplicates, and they extend no lease.
 //!
-//! It does so only while the Raft thread is running. One that waits for a disk or a lock must be
-//! replaced. Only Linux tells the two apart, so other systems send no keepalives.
+//! It does so only while the Raft thread is running, or waits for a long read. One that waits for a
+//! disk or another lock must be replaced. Only Linux tells these apart, so other systems send no
+//! keepalives.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -24,6 +25,7 @@ use stdx::{GroupId, Instant, NodeId};
 use super::Worker;
 use crate::clock;
 use crate::config::Cluster;
+use crate::node::replica::Replica;
 use crate::node::runner::spawn;
 use crate::transport::{FrameBuilder, Transport};
 
@@ -107,11 +109,18 @@ impl Worker {
         let interval = config.raft.heartbeat_interval;
         let lengths = interval..TURN_MAX;
         let (keepalive, transport) = (Arc::clone(&self.keepalive), self.transport.clone());
+        let (shared, stall) = (Arc::clone(&self.shared), config.raft.disk_stall_timeout);
+        // A read can wait for the disk too, so it gets only as long as a write to the log.
+        let waits_for_read = move |length: Duration| {
+            let is_held_up = |it: &Arc<Replica>| it.engine.waits_for_readers();
+            length < stall && shared.replicas.all().iter().any(is_held_up)
+        };
         let watch = move || {
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 let began = keepalive.turn();
-                let is_long = lengths.contains(&clock::now().since(began));
-                if began != Instant::EPOCH && is_long && is_running(&stat) {
+                let length = clock::now().since(began);
+                let is_long = began != Instant::EPOCH && lengths.contains(&length);
+                if is_long && (is_running(&stat) || waits_for_read(length)) {
                     keepalive.repeat(&transport);
                 }
             }

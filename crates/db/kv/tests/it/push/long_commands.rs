@@ -2,18 +2,23 @@
 
 use std::time::{Duration, Instant};
 
+use stdx::NodeId;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+
 use super::Site;
 use crate::cluster::{TestCluster, n};
 
 /// It outlasts the longest election timeout.
 const LONG: Duration = Duration::from_millis(2_200);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_transaction_causes_no_election() {
+/// A cluster of three with one follower down, and its leader.
+async fn bare_majority() -> (Site, NodeId) {
     let mut cluster = TestCluster::new(3);
     cluster.tune = |config| {
         config.raft.election_timeout_min = Duration::from_secs(1);
         config.raft.election_timeout_max = Duration::from_secs(2);
+        config.raft.disk_stall_timeout = testkit::DEADLINE;
         config.execute_timeout = testkit::DEADLINE;
     };
     for node in 1..=3 {
@@ -22,7 +27,32 @@ async fn a_long_transaction_causes_no_election() {
     let leader = cluster.leader().await;
     // The other follower is needed for the quorum, and has no reply in flight during an apply.
     cluster.kill(n(leader.get() % 3 + 1));
-    let site = Site::around(cluster);
+    (Site::around(cluster), leader)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_read_causes_no_election() {
+    let (site, leader) = bare_majority().await;
+    let (mut client, handle) = (site.connect(leader).await, site.cluster.handle(leader));
+    assert_eq!(client.call("SET before 1").await, "OK");
+    let (term, reader) = (handle.monitor().status().term, handle.clone());
+    let (began, has_begun) = oneshot::channel();
+    let read = spawn_blocking(move || {
+        let _view = reader.database().view();
+        began.send(()).unwrap();
+        // This stands for the work of the read.
+        std::thread::sleep(LONG);
+    });
+    has_begun.await.unwrap();
+    assert_eq!(client.call("SET meanwhile 1").await, "OK");
+    read.await.unwrap();
+    assert_eq!(client.call("SET after 1").await, "OK");
+    assert_eq!(handle.monitor().status().term, term);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_transaction_causes_no_election() {
+    let (site, leader) = bare_majority().await;
     let mut client = site.connect(leader).await;
     let members: Vec<_> = (0..10_000).map(|it| it.to_string()).collect();
     client
