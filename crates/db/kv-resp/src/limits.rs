@@ -44,6 +44,9 @@ pub(super) const WRITE_REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX;
 /// The most reads of one pipeline that share a view, because a view blocks writes.
 pub(super) const READS_PER_VIEW_MAX: usize = 256;
 
+/// The time after which a pipeline's reads end their view.
+pub(super) const VIEW_TIME_MAX: Duration = Duration::from_millis(2);
+
 /// Less input than this has too few keys to prefetch them.
 pub(super) const PREFETCH_BYTES_MIN: usize = 64;
 

@@ -18,7 +18,7 @@ use resp::{Decoder, Encoder, Request};
 use super::auth::admit;
 use super::{Connection, Next};
 use crate::error::{CommandError, FromNode as _};
-use crate::limits;
+use crate::limits::{self, VIEW_TIME_MAX};
 use crate::session::Frontend;
 
 /// A view of the storage engine, as the command layer reads it.
@@ -153,23 +153,27 @@ impl Connection {
             None => frontend.handle.database().read_barrier().await,
         };
         match waited {
-            Ok(()) => self.run_reads(&Ok(&frontend.handle.database().view()), |_, _| true),
+            // The barrier also holds for later views.
+            Ok(()) => while self.run_reads(&Ok(&frontend.handle.database().view()), |_, _| true) {},
             // This node's disk is full or stalled. Writes are forwarded and succeed, so reads must,
             // too.
             Err(ReadError::Behind) => self.reads_at_leader = true,
-            Err(error) => self.run_reads(&Err(CommandError::of_read(error)), |_, _| true),
+            Err(error) => {
+                self.run_reads(&Err(CommandError::of_read(error)), |_, _| true);
+            }
         }
     }
 
-    /// Answers the leading reads that `may` accepts, from a view or all with its error.
+    /// Answers the leading reads that `may` accepts, from a view or all with its error. Returns true
+    /// if the view's time ran out.
     fn run_reads(
         &mut self,
         view: &Result<&ReadView<'_>, CommandError>,
         may: impl Fn(&Spec, &Request<'_>) -> bool,
-    ) {
+    ) -> bool {
         // Slots may have just migrated to another group. This node will learn of it shortly.
         if view.as_ref().is_ok_and(|view| !view.has_all_slots()) {
-            return;
+            return false;
         }
         if let Ok(view) = view {
             view.prefetch(self.upcoming_keys().into_iter());
@@ -179,7 +183,7 @@ impl Connection {
                 let source = Source::Local(&mut Applied(view.clone()?));
                 read.answer(spec, request, source, context, encoder)
             })
-        });
+        })
     }
 
     /// The keys of the reads that the input begins with, unless an earlier call has returned them.
@@ -212,7 +216,8 @@ impl Connection {
         keys
     }
 
-    /// Answers the reads that the input begins with, until `answer` declines one.
+    /// Answers the reads that the input begins with, until `answer` declines one. Returns true if
+    /// it stops because they take too long.
     fn answer_reads(
         &mut self,
         mut answer: impl FnMut(
@@ -222,7 +227,7 @@ impl Connection {
             &mut Context<'_>,
             &mut Encoder<'_>,
         ) -> Option<Result<(), CommandError>>,
-    ) {
+    ) -> bool {
         // Requests that arrived during a wait have no qualified keys yet.
         let end = match self.database() {
             0 => usize::MAX,
@@ -233,7 +238,7 @@ impl Connection {
         let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
         let began = Instant::now();
-        let (mut last, mut since) = (None, began);
+        let (mut last, mut since, mut is_late) = (None, began, false);
         for _ in 0..limits::READS_PER_VIEW_MAX {
             if encoder.len() >= limits::OUTPUT_BYTES_MAX || self.done >= end {
                 break;
@@ -257,7 +262,9 @@ impl Connection {
             };
             // These need `step`, which has seen only the first read.
             let is_special = self.mode.is_tracking || command.spec.flags.has(Flags::BLOCKING);
-            if is_special && last.is_some() {
+            let may_wait = last.is_some() && !is_special && !command.spec.flags.has(Flags::FAST);
+            is_late = may_wait && began.elapsed() >= VIEW_TIME_MAX;
+            if is_late || is_special && last.is_some() {
                 break;
             }
             let Some(result) = answer(command.spec, read, &request, &mut context, &mut encoder)
@@ -279,12 +286,13 @@ impl Connection {
                 since = now;
             }
         }
-        let Some(index) = last else { return };
+        let Some(index) = last else { return false };
         self.client.last_command.store(index, Ordering::Relaxed);
         stats.add_hits(context.hits);
         let now = Instant::now();
         stats.spend(index, now - since);
         stats.reads.record(now - self.arrived);
         self.took(now - began);
+        is_late
     }
 }
