@@ -314,6 +314,9 @@ impl Connection {
         let last_write = (self.pending.iter())
             .rposition(|it| matches!(it, Pending::Reply(..)))
             .filter(|_| *failure == CommandError::UNKNOWN);
+        // Only a lone read is certain to be the cause of the failure, such as an exceeded limit.
+        let is_own =
+            database.is_sharded() && self.pending.len() == 1 && *failure != CommandError::UNKNOWN;
         for (position, pending) in self.pending.drain(..).enumerate() {
             let result = match pending {
                 Pending::Read(..) if Some(position) < last_write => Err(CommandError::NO_LEADER),
@@ -325,8 +328,8 @@ impl Connection {
                             let source = Source::Local(&mut Applied(view));
                             read.answer(command.spec, &request, source, &mut context, &mut out)
                         }
-                        (Err(error), _) => Err(CommandError::of_read(*error)),
-                        (Ok(_), _) => Err(failure.clone()),
+                        (Err(error), _) if !is_own => Err(CommandError::of_read(*error)),
+                        _ => Err(failure.clone()),
                     }
                 }
             };
