@@ -93,6 +93,16 @@ fn a_replacement_that_would_leave_no_live_majority_changes_nothing() {
 }
 
 #[test]
+fn a_node_that_still_runs_is_not_replaced_by_one_elsewhere() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(directory.path(), 3);
+    let elsewhere = format!("127.0.0.1:{}", free_ports(1));
+    let refused = command(&cluster, &["member", "replace", "3", &elsewhere]);
+    let errors = String::from_utf8_lossy(&refused.stderr);
+    assert!(errors.contains("node 3 is still running at"), "{errors}");
+}
+
+#[test]
 fn a_wiped_majority_does_not_form_an_empty_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3);

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use cli_base::{note, say};
 use kv::client::shard_change::Change;
-use kv::client::{Client, Outcome, StatusResponse};
+use kv::client::{Client, Options, Outcome, StatusResponse};
 use kv::config::is_address;
 use kv_proto::admin::v1::Member;
 use kv_proto::shard::v1 as pb;
@@ -59,7 +59,10 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
             format!("name one: `kontiki member replace {id} HOST:PORT`")
         ));
     };
-    if member.is_some() {
+    if let Some(member) = member {
+        if member.address != address && is_address(&member.address) {
+            check_stopped(&args.client, member).await?;
+        }
         check_majority_without(&client, &status, id).await?;
         if is_sharded {
             let evacuate = Change::Evacuate(pb::Evacuate { node: id });
@@ -89,6 +92,23 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
     };
     wait_for_groups(&client, is_restored).await?;
     say!("node {id} is replaced: it has caught up and votes again");
+    Ok(())
+}
+
+/// An old process would connect first, and become the member again in place of the new one.
+async fn check_stopped(args: &ClientArgs, old: &Member) -> Result<()> {
+    let addresses = vec![old.address.clone()];
+    let client = args.connect_with(|options| Options {
+        addresses,
+        ..options
+    })?;
+    let mut answers = client.status_of_all().await.into_iter();
+    if answers.any(|(_, it)| it.is_ok_and(|it| it.node_id == old.node_id)) {
+        bail!(Hint::new(
+            format!("node {} is still running at {}", old.node_id, old.address),
+            "stop it first, and keep it from starting again"
+        ));
+    }
     Ok(())
 }
 
