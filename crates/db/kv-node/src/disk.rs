@@ -6,6 +6,7 @@
 //!               feature levels (text)
 //! PEERS         addresses of nodes (text; see transport/book.rs)
 //! STORES        the ids of other members' directories (text; see transport/stores.rs)
+//! STORES.removed  the ids that removed members had
 //! wal/          the log
 //! engine/       the state machine
 //! snapshots/    snapshots being sent and received

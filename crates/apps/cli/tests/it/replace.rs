@@ -103,6 +103,33 @@ fn a_node_that_still_runs_is_not_replaced_by_one_elsewhere() {
 }
 
 #[test]
+fn a_member_that_missed_a_replacement_follows_the_replaced_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(directory.path(), 5);
+    for at in 0..5 {
+        wait_until("every node knows its peers", || {
+            let known = std::fs::read_to_string(cluster.data_dir(at).join("STORES"));
+            known.is_ok_and(|it| it.lines().count() == 5)
+        });
+    }
+    cluster.kill_node(1);
+    cluster.kill_node(4);
+    std::fs::remove_dir_all(cluster.data_dir(4)).unwrap();
+    cluster.start_node(4);
+    printed(&cluster, &["member", "replace", "5"]);
+    wait_until("node 5 leads", || {
+        let ran = command(&cluster, &["member", "transfer", "5"]);
+        ran.status.success()
+    });
+    printed(&cluster, &["put", "key", "new"]);
+    cluster.start_node(1);
+    wait_until("node 2 catches up", || {
+        let ran = run(&["get", "key", "--stale", "--endpoint", &cluster.grpc(1)]);
+        ran.stdout.starts_with(b"new")
+    });
+}
+
+#[test]
 fn a_wiped_majority_does_not_form_an_empty_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3);

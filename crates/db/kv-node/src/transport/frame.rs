@@ -41,6 +41,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::error::ExecuteError;
 use crate::features::{Advertisement, Levels};
+use crate::transport::stores::Replacement;
 
 /// The preface of a connection. The last byte is the protocol version.
 pub(crate) const PREFACE: [u8; 8] = *b"KONTIKI\x05";
@@ -327,6 +328,7 @@ const CLOCKS: u8 = 1;
 const PROOFS: u8 = 2;
 const LEVELS: u8 = 3;
 const REPORT: u8 = 4;
+const REPLACEMENTS: u8 = 5;
 
 pub(crate) fn put_clocks(body: &mut BytesMut, report: Option<ClockReport>) {
     let Some(report) = report else { return };
@@ -399,6 +401,26 @@ pub(crate) fn take_report(body: &mut Bytes) -> Result<Option<Bytes>, FrameError>
     }
     body.advance(1);
     take_chunk(body).map(Some)
+}
+
+/// Follows the report, and likewise takes the place of proofs.
+pub(crate) fn put_replacements(body: &mut BytesMut, replacements: &[Replacement]) {
+    for it in replacements {
+        body.put_u8(REPLACEMENTS);
+        for number in [it.node.get(), it.old, it.new] {
+            body.put_u64_le(number);
+        }
+    }
+}
+
+pub(crate) fn take_replacement(body: &mut Bytes) -> Result<Option<Replacement>, FrameError> {
+    if body.first() != Some(&REPLACEMENTS) {
+        return Ok(None);
+    }
+    body.advance(1);
+    let node = NodeId::new(take_u64(body)?);
+    let (old, new) = (take_u64(body)?, take_u64(body)?);
+    Ok(Some(Replacement { node, old, new }))
 }
 
 pub(crate) fn put_proofs(body: &mut BytesMut, proofs: &[u8]) {

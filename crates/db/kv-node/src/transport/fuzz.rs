@@ -13,7 +13,7 @@ use crate::transport::Book;
 use crate::transport::frame::{
     FrameBuilder, FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, decode_heartbeat,
     decode_outcome, decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_levels,
-    take_report, take_u8, take_u64,
+    take_replacement, take_report, take_u8, take_u64,
 };
 use crate::transport::join::decode_answer;
 use crate::transport::link::decode_forward;
@@ -99,6 +99,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
                 take_u8(&mut section)?;
                 reports::take_report(section)?;
             }
+            while take_replacement(&mut body)?.is_some() {}
         }
         Kind::Ask => {
             take_u64(&mut body)?;

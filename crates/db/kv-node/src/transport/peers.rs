@@ -24,8 +24,9 @@ use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;
 use crate::transport::authorize::authorize_book;
 use crate::transport::frame::{
-    FrameError, ItemBuilder, ItemReader, Kind, put_clocks, put_levels, put_proofs, put_report,
-    take_clocks, take_levels, take_proofs, take_report, take_u64,
+    FrameError, ItemBuilder, ItemReader, Kind, put_clocks, put_levels, put_proofs,
+    put_replacements, put_report, take_clocks, take_levels, take_proofs, take_replacement,
+    take_report, take_u64,
 };
 use crate::transport::link::{Link, WantedLink};
 use crate::transport::received::Received;
@@ -313,10 +314,22 @@ impl Transport {
     pub(crate) fn forget_others(&self, members: &BTreeSet<NodeId>) {
         let changed = self.inner.stores.lock().set_members(members);
         if changed {
-            // Not on this thread: the Raft thread must not block on the disk.
-            let transport = self.clone();
-            self.spawn(async move { transport.save_stores() });
+            self.save_stores_later();
         }
+    }
+
+    /// The removal of all but these nodes is committed, so peers that missed it may be told.
+    pub(crate) fn commit_members(&self, members: &BTreeSet<NodeId>) {
+        let changed = self.inner.stores.lock().commit_members(members);
+        if changed {
+            self.save_stores_later();
+        }
+    }
+
+    /// The Raft thread must not block on the disk.
+    fn save_stores_later(&self) {
+        let transport = self.clone();
+        self.spawn(async move { transport.save_stores() });
     }
 
     /// This node and the peers that it hears from.
@@ -443,11 +456,16 @@ impl Transport {
         }
     }
 
-    /// Sends the heartbeat to all peers: this node's clock readings, its report section, and the
-    /// passwords that it has verified. It is dropped rather than delayed.
+    /// Sends the heartbeat to all peers: this node's clock readings, its report section, the
+    /// replacements that it has seen, and the passwords that it has verified. It is dropped rather
+    /// than delayed.
     pub(crate) fn tell_clocks(&self, report: &[u8]) {
         let (book, clocks) = (self.book(), self.owner().clocks());
-        let item = self.book_item(&book, clocks, |body| put_report(body, report));
+        let replacements = self.inner.stores.lock().replacements();
+        let item = self.book_item(&book, clocks, |body| {
+            put_report(body, report);
+            put_replacements(body, &replacements);
+        });
         let news = Proofs::shared().news();
         let with_news = (!news.is_empty())
             .then(|| self.book_item(&book, clocks, |body| put_proofs(body, &news)));
@@ -477,6 +495,13 @@ impl Transport {
         self.owner().heard_clocks(from, clocks);
         if let Some(section) = take_report(body)? {
             self.owner().heard_report(from, section)?;
+        }
+        while let Some(replacement) = take_replacement(body)? {
+            let is_new = self.inner.stores.lock().follow(replacement);
+            if is_new {
+                tracing::info!("{from} reports that {} was replaced", replacement.node);
+                self.save_stores();
+            }
         }
         Proofs::shared().learn(&take_proofs(body));
         Ok(())

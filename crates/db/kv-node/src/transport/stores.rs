@@ -5,6 +5,9 @@
 //! be lost. So every directory has a random id (in `IDENTITY`), which nodes send when they connect.
 //! A member whose id has changed is refused until it is removed from the cluster. It may then join
 //! again, since its lost state no longer counts.
+//!
+//! A member that was down meanwhile may never see that removal: it gets a snapshot instead, or the
+//! replaced node is the leader. So the nodes that did see it tell their peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,14 +20,32 @@ use crate::error::StartError;
 /// The first line: the file's format.
 const HEADER: &str = "kontiki 1";
 
+/// The extension of the file of removed directories, which earlier releases ignore.
+const REMOVED: &str = "removed";
+
+/// The number of removed directories that are remembered.
+const REMOVED_MAX: usize = 32;
+
 /// The directory ids of the other members.
 #[derive(Debug)]
 pub(crate) struct Stores {
     file: PathBuf,
     known: BTreeMap<NodeId, u64>,
     members: BTreeSet<NodeId>,
-    /// Members that last connected with another directory.
-    replaced: BTreeSet<NodeId>,
+    /// Members that last connected with another directory, and its id.
+    replaced: BTreeMap<NodeId, u64>,
+    /// The directories of nodes whose removal may still be rolled back.
+    leaving: BTreeMap<NodeId, u64>,
+    /// The directories that this node has seen removed from the cluster, oldest first.
+    removed: Vec<(NodeId, u64)>,
+}
+
+/// A member was removed with one directory, and has joined again with another.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Replacement {
+    pub(crate) node: NodeId,
+    pub(crate) old: u64,
+    pub(crate) new: u64,
 }
 
 /// Why a peer is refused.
@@ -39,38 +60,13 @@ pub(crate) enum StoreError {
 impl Stores {
     /// Reads the file; a missing one is empty.
     pub(crate) fn load(file: &Path) -> Result<Self, StartError> {
-        let text = match std::fs::read_to_string(file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => HEADER.to_owned(),
-            other => other.map_err(|source| StartError::Io {
-                action: "read",
-                path: file.to_path_buf(),
-                source,
-            })?,
-        };
-        let malformed = |line, what| StartError::Malformed {
-            file: file.to_path_buf(),
-            line,
-            what,
-        };
-        let mut lines = text.lines();
-        if lines.next() != Some(HEADER) {
-            return Err(malformed(1, "expected `kontiki 1`"));
-        }
-        let mut known = BTreeMap::new();
-        for (number, line) in lines.enumerate() {
-            let entry = line.split_once(' ').and_then(|(node, store)| {
-                let node = NodeId::new(node.parse().ok()?);
-                Some((node, u64::from_str_radix(store, 16).ok()?))
-            });
-            let (node, store) =
-                entry.ok_or_else(|| malformed(number + 2, "expected a node's id and a number"))?;
-            known.insert(node, store);
-        }
         Ok(Self {
             file: file.to_path_buf(),
-            known,
+            known: read(file)?.into_iter().collect(),
             members: BTreeSet::new(),
-            replaced: BTreeSet::new(),
+            replaced: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            removed: read(&file.with_extension(REMOVED))?,
         })
     }
 
@@ -80,7 +76,7 @@ impl Stores {
         match self.known.get(&node) {
             Some(known) if *known == store => Ok(()),
             Some(_) => {
-                self.replaced.insert(node);
+                self.replaced.insert(node, store);
                 Err(StoreError::Replaced)
             }
             None if self.members.contains(&node) => {
@@ -101,13 +97,44 @@ impl Stores {
     pub(crate) fn set_members(&mut self, members: &BTreeSet<NodeId>) -> bool {
         let before = self.known.len();
         self.members.clone_from(members);
-        self.known.retain(|node, _| members.contains(node));
+        let gone = self.known.extract_if(.., |node, _| !members.contains(node));
+        self.leaving.extend(gone);
         self.known.len() != before
+    }
+
+    /// Records that these members are committed. Returns true if the file must be saved.
+    pub(crate) fn commit_members(&mut self, members: &BTreeSet<NodeId>) -> bool {
+        let before = self.leaving.len();
+        let gone = (self.leaving).extract_if(.., |node, _| !members.contains(node));
+        self.removed.extend(gone);
+        let excess = self.removed.len().saturating_sub(REMOVED_MAX);
+        self.removed.drain(..excess);
+        self.leaving.len() != before
+    }
+
+    /// The replacements that this node has seen.
+    pub(crate) fn replacements(&self) -> Vec<Replacement> {
+        let replacement = |&(node, old): &(NodeId, u64)| {
+            let new = self.of(node).filter(|new| *new != old)?;
+            Some(Replacement { node, old, new })
+        };
+        self.removed.iter().filter_map(replacement).collect()
+    }
+
+    /// Follows a replacement that a peer has seen, if it is why a member is refused here. Returns
+    /// true if the file must be saved.
+    pub(crate) fn follow(&mut self, Replacement { node, old, new }: Replacement) -> bool {
+        let is_missed = self.of(node) == Some(old) && self.replaced.get(&node) == Some(&new);
+        if is_missed {
+            self.replaced.remove(&node);
+            self.known.insert(node, new);
+        }
+        is_missed
     }
 
     /// Whether a member is refused because it has another directory.
     pub(crate) fn is_replaced(&self, node: NodeId) -> bool {
-        self.replaced.contains(&node) && self.known.contains_key(&node)
+        self.replaced.contains_key(&node) && self.known.contains_key(&node)
     }
 
     /// The directory ids of all other members that this node has met.
@@ -121,16 +148,83 @@ impl Stores {
     }
 
     pub(crate) fn save(&self) -> io::Result<()> {
-        let lines = self.known.iter();
-        let lines = lines.map(|(node, store)| format!("{} {store:016x}\n", node.get()));
-        let text = format!("{HEADER}\n{}", lines.collect::<String>());
-        files::replace(&self.file, text.as_bytes())
+        write(&self.file, self.known.clone())?;
+        if self.removed.is_empty() {
+            return Ok(());
+        }
+        write(&self.file.with_extension(REMOVED), self.removed.clone())
     }
+}
+
+fn write(file: &Path, stores: impl IntoIterator<Item = (NodeId, u64)>) -> io::Result<()> {
+    let lines = stores.into_iter();
+    let lines = lines.map(|(node, store)| format!("{} {store:016x}\n", node.get()));
+    let text = format!("{HEADER}\n{}", lines.collect::<String>());
+    files::replace(file, text.as_bytes())
+}
+
+fn read(file: &Path) -> Result<Vec<(NodeId, u64)>, StartError> {
+    let text = match std::fs::read_to_string(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => HEADER.to_owned(),
+        other => other.map_err(|source| StartError::Io {
+            action: "read",
+            path: file.to_path_buf(),
+            source,
+        })?,
+    };
+    let malformed = |line, what| StartError::Malformed {
+        file: file.to_path_buf(),
+        line,
+        what,
+    };
+    let mut lines = text.lines();
+    if lines.next() != Some(HEADER) {
+        return Err(malformed(1, "expected `kontiki 1`"));
+    }
+    let mut stores = Vec::new();
+    for (number, line) in lines.enumerate() {
+        let entry = line.split_once(' ').and_then(|(node, store)| {
+            let node = NodeId::new(node.parse().ok()?);
+            Some((node, u64::from_str_radix(store, 16).ok()?))
+        });
+        let (node, store) =
+            entry.ok_or_else(|| malformed(number + 2, "expected a node's id and a number"))?;
+        stores.push((node, store));
+    }
+    Ok(stores)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_missed_a_replacement_follows_one_that_saw_it() {
+        let (node, dir) = (NodeId::new(2), tempfile::tempdir().unwrap());
+        let load = |name: &str| Stores::load(&dir.path().join(name)).unwrap();
+        let (mut saw, mut missed) = (load("saw"), load("missed"));
+        for stores in [&mut saw, &mut missed] {
+            stores.set_members(&[node].into());
+            stores.meet(node, 0xa).unwrap();
+        }
+        saw.meet(node, 0xb).unwrap_err();
+        assert_eq!(saw.replacements(), [], "a lost directory is no replacement");
+        saw.set_members(&BTreeSet::new());
+        saw.set_members(&[node].into());
+        saw.meet(node, 0xb).unwrap();
+        assert_eq!(saw.replacements(), [], "the removal may be rolled back");
+        assert!(saw.commit_members(&BTreeSet::new()));
+        saw.save().unwrap();
+        let told = load("saw").replacements()[0];
+        missed.meet(node, 0xc).unwrap_err();
+        assert!(!missed.follow(told), "the node has lost its data again");
+        missed.meet(node, 0xb).unwrap_err();
+        assert!(missed.follow(told));
+        assert!(!missed.is_replaced(node));
+        missed.meet(node, 0xb).unwrap();
+        missed.meet(node, 0xa).unwrap_err();
+        assert!(!missed.follow(told));
+    }
 
     #[test]
     fn a_member_keeps_its_directory_until_it_is_removed() {

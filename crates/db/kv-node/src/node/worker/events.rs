@@ -60,6 +60,9 @@ impl Worker {
                     tracing::info!("no leader is known in {term}{}", of());
                 }
             }
+            Event::MembershipCommitted { membership, .. } if group.id == HOME_GROUP => {
+                self.transport.commit_members(&membership.members());
+            }
             Event::TermChanged { .. } | Event::MembershipCommitted { .. } => {}
             Event::MembershipChanged { index, membership } => {
                 tracing::info!("members of {} at {index}: {membership:?}", group.id);
