@@ -56,7 +56,10 @@ impl Service for Page {
 
     fn check_partly_ready(&self) -> Reply<'_, ()> {
         let monitor = self.sources.handle.monitor();
-        reply(monitor.check_partly_ready().map_err(Refusal::unavailable))
+        Box::pin(async move {
+            monitor.check_partly_ready().map_err(Refusal::unavailable)?;
+            (monitor.check_caught_up().await).map_err(Refusal::unavailable)
+        })
     }
 
     fn metrics(&self) -> Reply<'_, Exposition> {

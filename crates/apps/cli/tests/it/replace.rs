@@ -198,6 +198,29 @@ fn unavailable_groups_show_everywhere() {
 }
 
 #[test]
+fn a_restarted_node_is_partly_ready_only_once_it_has_caught_up() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(directory.path(), 3);
+    cluster.kill_node(2);
+    printed(&cluster, &["put", "first", "value"]);
+    let mut client = redis::Client::open(cluster.resp_url(0)).unwrap();
+    for number in 0..40 {
+        let set = redis::Cmd::set(number, vec![b'x'; 1 << 20]);
+        wait_until("a write", || set.exec(&mut client).is_ok());
+    }
+    printed(&cluster, &["put", "last", "value"]);
+    cluster.start_node(2);
+    cluster.wait_ready(2);
+    wait_until("partial readiness", || {
+        get(cluster.port(2, 2), "/readyz?partly=1", "Host: localhost").contains(" 200 ")
+    });
+    cluster.kill_node(0);
+    cluster.kill_node(1);
+    let ran = run(&["get", "last", "--stale", "--endpoint", &cluster.grpc(2)]);
+    assert!(ran.stdout.starts_with(b"value"), "{ran:?}");
+}
+
+#[test]
 fn up_is_ready_only_when_slots_have_settled() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(9);

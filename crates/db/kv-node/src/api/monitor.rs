@@ -1,6 +1,7 @@
 //! The status of a node and its cluster.
 
 use core::sync::atomic::Ordering;
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,16 +11,20 @@ use engine::{EngineError, EngineStats};
 use group_core::Leadership;
 use kv_core::SlotSet;
 use kv_core::database::Counts;
-use shard_core::{Homes, Known};
+use shard_core::{CONTROLLER, Homes, Known};
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::watch;
 
 use crate::clock;
+use crate::error::ReadError;
 use crate::features::level::FeatureLevels;
 use crate::node::full_disk::Finder;
 use crate::node::handle::ReplicaHandle;
 use crate::node::publish::Snapshot;
 use crate::node::status::{DataStatus, DiskStatus, MemberStatus, NodeStatus, Role};
+
+/// How long a readiness probe waits for the node to catch up.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
 
 /// The read-only status API of a node. Its methods answer from local state unless they are `async`.
 #[derive(Clone, Debug)]
@@ -396,6 +401,40 @@ impl Monitor {
     /// The reason why the node serves nothing.
     pub fn check_partly_ready(&self) -> Result<(), String> {
         self.check_slots(usize::from(kv_core::SLOT_COUNT) - 1)
+    }
+
+    /// Checks that this node has caught up once since it started, in every available group.
+    /// Until then, stopping another node would stall writes. A later lag does not count.
+    ///
+    /// # Errors
+    ///
+    /// The group that is still behind.
+    pub async fn check_caught_up(&self) -> Result<(), String> {
+        let node = self.home.node();
+        if node.has_caught_up.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let (deadline, mut is_whole) = (tokio::time::Instant::now() + CATCH_UP_WAIT, true);
+        let lost = self.health().degraded.into_iter();
+        let lost: BTreeSet<_> = lost
+            .filter(|it| !it.is_available)
+            .map(|it| it.group)
+            .collect();
+        for replica in node.replicas.all() {
+            is_whole &= !lost.contains(&replica.group);
+            let is_needed = replica.group != CONTROLLER && !lost.contains(&replica.group);
+            let is_open = is_needed && replica.staleness.proof().is_none();
+            let Some(handle) = self.home.of_group(replica.group).filter(|_| is_open) else {
+                continue;
+            };
+            // A node that cannot write its log never catches up, but forwards requests.
+            let barrier = tokio::time::timeout_at(deadline, handle.read_barrier()).await;
+            if !matches!(barrier, Ok(Ok(()) | Err(ReadError::Behind))) {
+                return Err(format!("catching up with group {}", replica.group.get()));
+            }
+        }
+        node.has_caught_up.fetch_or(is_whole, Ordering::AcqRel);
+        Ok(())
     }
 
     fn check_slots(&self, unavailable_max: usize) -> Result<(), String> {

@@ -56,6 +56,8 @@ pub(crate) struct Shared {
     pub(crate) full_disk: FullDisk,
     /// See [`crate::api::monitor::Monitor::applied_bytes`].
     pub(crate) applied_bytes: AtomicU64,
+    /// See [`crate::api::monitor::Monitor::check_caught_up`].
+    pub(crate) has_caught_up: AtomicBool,
     pub(crate) shutting_down: AtomicBool,
     /// Everything must stop immediately.
     pub(crate) halted: AtomicBool,

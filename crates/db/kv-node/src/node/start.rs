@@ -433,6 +433,7 @@ fn share(
         shutting_down: AtomicBool::new(false),
         halted: AtomicBool::new(false),
         damaged: AtomicBool::new(false),
+        has_caught_up: AtomicBool::new(false),
         disk: Mutex::new(DiskStatus::default()),
         line: Mutex::default(),
         disk_calls: DiskCalls::default(),
