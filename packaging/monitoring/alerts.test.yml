@@ -32,6 +32,15 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'kontiki_zones_missing{job="kontiki"}', values: 1x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 0m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiZonesMissing"})
+        eval_time: 1m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'kontiki_groups_under_replicated{job="kontiki"}', values: 1x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -108,6 +117,7 @@ tests:
       - { series: 'up{job="kontiki"}', values: 1x30 }
       - { series: 'kontiki_slots_unavailable{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_groups_under_replicated{job="kontiki"}', values: 0x30 }
+      - { series: 'kontiki_zones_missing{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_disk_full{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_wal_fsync_seconds{job="kontiki",quantile="0.99"}', values: 0.005x30 }
       - { series: 'kontiki_raft_peer_lag_entries{job="kontiki"}', values: 3x30 }

@@ -23,6 +23,13 @@ groups:
         annotations:
           summary: Some keys can be neither read nor written.
           description: kontiki status names the groups without a majority, and their nodes.
+      - alert: KontikiZonesMissing
+        expr: kontiki_zones_missing > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Writes wait, because a commit must span more zones than are available.
+          description: Restore the zone, or lower the number with kontiki cluster zones commit.
       - alert: KontikiUnderReplicated
         expr: kontiki_groups_under_replicated > 0
         for: 10m

@@ -23,6 +23,9 @@ pub(super) fn render(sources: &Sources) -> Exposition {
     let policy = sources.handle.monitor().lease_policy_name();
     node(&status, policy, &mut text);
     health(&sources.handle.monitor().health(), &mut text);
+    let help = "1 while a group that this node leads cannot commit in enough zones.";
+    let lacks_zones = u8::from(sources.handle.monitor().lacks_zones());
+    text.one("kontiki_zones_missing", "gauge", help, lacks_zones);
     let levels = sources.handle.monitor().feature_levels();
     let help = "The feature level that the cluster uses.";
     text.one("kontiki_feature_level", "gauge", help, levels.enabled);

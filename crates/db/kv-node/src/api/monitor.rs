@@ -287,6 +287,13 @@ impl Monitor {
         Some(text.into())
     }
 
+    /// Whether a group that this node leads cannot commit, because too few zones are available.
+    #[must_use]
+    pub fn lacks_zones(&self) -> bool {
+        let home = self.home.replica.published.snapshot();
+        self.missing_zones(&home).is_some()
+    }
+
     /// Explains why a group that this node leads cannot commit, if too few zones are available.
     fn missing_zones(&self, home: &Snapshot) -> Option<Box<str>> {
         if home.membership.zones.commit <= 1 {

@@ -59,12 +59,14 @@ async fn leadership_moves_to_the_preferred_zone_and_writes_wait_for_a_lost_one()
         })
         .await;
     let leader = cluster.handle(leader.unwrap());
+    assert!(leader.monitor().lacks_zones());
     // The leader cannot commit anything, but the zone requirement can still be lowered.
     within("a lower demand", leader.admin().change_zones(None, Some(1)))
         .await
         .unwrap();
     write(&leader, "key", "again").await;
     assert_eq!(leader.monitor().status().trouble, None);
+    assert!(!leader.monitor().lacks_zones());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
