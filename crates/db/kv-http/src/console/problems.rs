@@ -13,6 +13,7 @@ pub(super) fn problems(
     status: &NodeStatus,
     health: &Health,
     live: &BTreeSet<NodeId>,
+    full_disks: &BTreeSet<NodeId>,
     has_lost_data: &dyn Fn(NodeId) -> bool,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -40,6 +41,10 @@ pub(super) fn problems(
             "kontiki status"
         };
         add(true, format!("On this node, {trouble}."), command);
+    }
+    for id in full_disks.iter().map(|it| it.get()) {
+        let text = format!("The disk of node {id} is full. Free some space.");
+        add(true, text, &format!("df -h  # on node {id}"));
     }
     let mut are_all_live = true;
     for member in &status.members {

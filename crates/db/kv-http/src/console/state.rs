@@ -32,7 +32,8 @@ pub(super) fn get(handle: &Handle) -> Value {
     let clients = Door::ALL.into_iter().zip(status.doors);
     let clients = clients.map(|(frontend, counts)| json!([frontend.name(), counts.active]));
     let lost = |node| monitor.has_lost_data(node);
-    let problems = problems(&status, &monitor.health(), &live, &lost);
+    let (health, full_disks) = (monitor.health(), monitor.full_disks());
+    let problems = problems(&status, &health, &live, &full_disks, &lost);
     let traffic = handle.admission().activity().traffic();
     let known = monitor.known_shards();
     let configuration = known.as_ref().map(|known| &known.configuration);

@@ -120,6 +120,12 @@ impl Monitor {
         self.home.transport.live_nodes()
     }
 
+    /// The peers that have recently reported a full disk.
+    #[must_use]
+    pub fn full_disks(&self) -> BTreeSet<NodeId> {
+        self.home.node().reports.full_disks(clock::now())
+    }
+
     /// A snapshot of this node's status.
     #[must_use]
     pub fn status(&self) -> NodeStatus {

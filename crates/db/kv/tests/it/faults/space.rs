@@ -50,6 +50,8 @@ async fn no_write_is_refused_while_another_node_has_space() {
     let trouble = cluster.handle(n(1)).monitor().status().trouble.unwrap();
     assert!(trouble.contains("the disk of node 1 is full"), "{trouble}");
     assert!(trouble.contains("free some space in"), "{trouble}");
+    let is_known = |_: &_| asked[1].monitor().full_disks() == [n(1)].into();
+    cluster.until("a report to its peers", is_known).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
