@@ -62,7 +62,10 @@ export async function query(name, parameters = {}) {
   const response = await fetch(address, { signal }).catch((cause) => {
     throw new Error("the server does not answer. It may be down, frozen or unreachable.", { cause });
   });
-  if (!response.ok) throw Object.assign(new Error((await response.text()).trim()), { status: response.status });
+  if (!response.ok) {
+    const text = (await response.text()).trim() || `HTTP ${response.status} ${response.statusText}`;
+    throw Object.assign(new Error(text), { status: response.status });
+  }
   return response.json();
 }
 
