@@ -21,7 +21,7 @@ spec:
           containers:
             - name: restore
               image: kontiki
-              args: [restore, /data/latest.backup]
+              args: [restore, --add-users, /data/latest.backup]
               env:
                 - name: NAMESPACE
                   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }

@@ -607,7 +607,8 @@ pub fn merge(rules: impl IntoIterator<Item = Vec<u8>>) -> Result<Vec<Vec<u8>>, V
 /// Unlike in [`merge`], a selector does not end at the first word with a closing parenthesis: that
 /// may belong to a pattern, as in `(~tmp(1) +@all)`. No rule starts with `(`, so a selector ends at
 /// the last such word before the next selector.
-fn stored_rules(text: &[u8]) -> Vec<Vec<u8>> {
+#[must_use]
+pub fn stored_rules(text: &[u8]) -> Vec<Vec<u8>> {
     let mut rules = Vec::new();
     for part in words(text).chunk_by(|_, next| !next.starts_with(b"(")) {
         if !part[0].starts_with(b"(") {

@@ -6,6 +6,7 @@
 mod look;
 mod place;
 pub(crate) mod restore;
+mod users;
 mod writer;
 
 use std::io::{self, IsTerminal as _};

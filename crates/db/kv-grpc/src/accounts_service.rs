@@ -70,6 +70,8 @@ impl pb::accounts_server::Accounts for AccountsService {
         let (metadata, ..) = request.into_parts();
         within(&metadata, async {
             guard::allow(&self.handle, "acl|list")?;
+            let barrier = self.handle.database().read_barrier().await;
+            barrier.map_err(|error| self.failed(&error.into()))?;
             let users = self.handle.admission().permissions().users();
             Ok(pb::ListUsersResponse {
                 users: users.iter().map(|known| describe(known)).collect(),

@@ -5,6 +5,7 @@
 mod people;
 
 pub use kv_node::accounts::Busy;
+pub use kv_node::accounts::users::stored as stored_users;
 pub use people::{
     ACCESS_LIFE, PASSWORD_BYTES_MAX, People, PeopleError, Person, ROLE_BYTES_MAX, ROLES_MAX,
     SESSION_LIFE, Session,

@@ -463,6 +463,38 @@ fn a_backup_that_lacks_migrated_slots_fails_its_check_and_restores_the_rest() {
 }
 
 #[test]
+fn users_that_a_restore_leaves_out_are_named_or_added() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, secret) = (path(directory.path(), "b"), path(directory.path(), "p"));
+    fs::write(&secret, "password").unwrap();
+    let sign_in = ["--user", "root", "--password-file", &secret];
+    let start = |name: &str| {
+        let cluster = Cluster::start(&directory.path().join(name), 1);
+        let add = ["user", "add", "root", "--admin", "--new-password-file"];
+        kontiki(&cluster, &[&add[..], &[&secret]].concat(), 0);
+        cluster
+    };
+    let redis = |cluster: &Cluster, user: &str, words: &[&str]| {
+        let url = format!("redis://{user}@{}/", cluster.address(0, 0));
+        let mut client = redis::Client::open(url).unwrap();
+        (redis::cmd(words[0]).arg(&words[1..])).query::<redis::Value>(&mut client)
+    };
+    let (source, target) = (start("source"), start("target"));
+    let app = ["ACL", "SETUSER", "app", "on", ">app", "(~tmp(1) +@all)"];
+    redis(&source, "root:password", &app).unwrap();
+    kontiki(&source, &[&["backup", &file], &sign_in[..]].concat(), 0);
+
+    let restore = [&["restore", &file], &sign_in[..]].concat();
+    let (_, errors) = kontiki(&target, &restore, 0);
+    assert!(errors.contains("restores them): app\n"), "{errors}");
+    redis(&target, "app:app", &["GET", "tmp(1)"]).unwrap_err();
+    kontiki(&target, &[&restore[..], &["--add-users"]].concat(), 0);
+    redis(&target, "app:app", &["GET", "tmp(1)"]).unwrap();
+    let rules = |cluster| redis(cluster, "root:password", &["ACL", "GETUSER", "app"]).unwrap();
+    assert_eq!(rules(&target), rules(&source));
+}
+
+#[test]
 fn a_record_of_the_largest_size_is_restored_behind_small_ones() {
     let directory = tempfile::tempdir().unwrap();
     let file = path(directory.path(), "backup");

@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::place::Place;
-use super::unreadable;
+use super::{unreadable, users};
 use crate::client::{ClientArgs, committed};
 use crate::counted::counted;
 use crate::date::Date;
@@ -61,6 +61,9 @@ pub(crate) struct RestoreArgs {
         help = "The backup: a file, or an object (s3://bucket/name, gs://, az://)"
     )]
     from: String,
+    /// If the cluster has users of its own, add those of the backup that it lacks
+    #[arg(long)]
+    add_users: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -81,7 +84,7 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
     let restoring = Restoring { client, id };
     let mut signals = Signals::new()?;
     let restored = async {
-        restoring.begin(state).await?;
+        restoring.begin(state.clone()).await?;
         anyhow::Ok(restoring.fill(place, count).await)
     };
     let filled = tokio::select! {
@@ -104,6 +107,11 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
         counted(count, "record"),
         began.elapsed().as_secs_f64()
     );
+    if args.add_users {
+        users::add(&restoring.client, &state).await?;
+    } else {
+        users::report(&restoring.client, &state).await;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

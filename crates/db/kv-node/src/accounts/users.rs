@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use accounts::rules::User;
+use accounts::rules::{User, stored_rules};
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
 use passwords::{Busy, Edit, EditError};
 use thiserror::Error;
@@ -130,6 +130,14 @@ pub async fn remove(handle: &Handle, names: &[&[u8]]) -> Result<usize, UserError
         }
     }
     Err(UserError::Contended)
+}
+
+/// The users among some system records: their names, and the rules that create them.
+#[must_use]
+pub fn stored(records: &SystemRecords) -> Vec<(Vec<u8>, Vec<Vec<u8>>)> {
+    let users = records.list(PREFIX);
+    let users = users.map(|(key, it)| (key[PREFIX.len()..].to_vec(), stored_rules(&it.value)));
+    users.collect()
 }
 
 /// Reads the system records linearizably.
