@@ -11,7 +11,7 @@ use kv_proto::kv::v1::operation::Operation as Kind;
 use kv_proto::lock::v1 as pb;
 use kv_proto::lock::v1::lock_client::LockClient;
 use pb::release_request::Who;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -93,6 +93,10 @@ impl Client {
         ttl: Duration,
         wait: Duration,
     ) -> Result<Option<u64>, Failed> {
+        // A frozen node cannot be told from one that waits for the lock.
+        if !wait.is_zero() {
+            self.skip_silent_nodes().await;
+        }
         let until = Instant::now() + wait;
         let request = || {
             let wait = until.saturating_duration_since(Instant::now());
@@ -126,10 +130,23 @@ impl Client {
             };
             (request, self.attempt_timeout)
         };
-        let renewed = self.call_lock(self.timeout, request, |mut client, request| async move {
-            client.renew(request).await
-        });
-        renewed.await.map(|pb::RenewResponse {}| ())
+        let renew = || {
+            self.call_lock(self.timeout, &request, |mut client, request| async move {
+                client.renew(request).await
+            })
+        };
+        // The lock may expire before an attempt at a frozen node times out, so ask another meanwhile.
+        let first = self.channels.preferred();
+        let hedged = async {
+            sleep(ttl / 4).await;
+            self.channels.avoid(&first);
+            renew().await
+        };
+        let renewed = tokio::select! {
+            renewed = renew() => renewed,
+            renewed = hedged, if self.channels.count() > 1 => renewed,
+        };
+        renewed.map(|pb::RenewResponse {}| ())
     }
 
     /// Releases the lock held with this token, whichever client acquired it. Returns false if it is
