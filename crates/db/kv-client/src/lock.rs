@@ -98,22 +98,11 @@ impl Lock {
             owner: owner.clone(),
             is_settled: false,
         };
-        let began = Instant::now();
-        let Some(token) = service.acquire(&name, &owner, options).await? else {
-            claim.is_settled = true;
+        let acquired = acquire(&*service, &name, &owner, options).await?;
+        claim.is_settled = true;
+        let Some((token, sure_until)) = acquired else {
             return Ok(None);
         };
-        let mut sure_until = began + options.ttl;
-        if began.elapsed() > options.ttl / RENEWED_AFTER {
-            // The lock may have been granted at any time during the wait.
-            let sent = Instant::now();
-            match service.renew(&name, token, options.ttl).await {
-                Ok(()) => sure_until = sent + options.ttl,
-                Err(error) if error.is_fenced() => return Ok(None),
-                Err(error) => return Err(error),
-            }
-        }
-        claim.is_settled = true;
         let (lose, lost) = watch::channel(None);
         let (stop, stopped) = oneshot::channel();
         let renewals = Renewals {
@@ -163,6 +152,33 @@ impl Lock {
             Ok(released) => released,
             // The runtime is shutting down.
             Err(_) => Ok(()),
+        }
+    }
+}
+
+/// Returns the fencing token, and the time until which the lock is certainly held.
+async fn acquire(
+    service: &dyn LockService,
+    name: &Bytes,
+    owner: &Bytes,
+    options: &LockOptions,
+) -> Result<Option<(u64, Instant)>, Failed> {
+    let mut options = options.clone();
+    loop {
+        let began = Instant::now();
+        let Some(token) = service.acquire(name, owner, &options).await? else {
+            return Ok(None);
+        };
+        if began.elapsed() <= options.ttl / RENEWED_AFTER {
+            return Ok(Some((token, began + options.ttl)));
+        }
+        // The lock may have been granted at any time during the wait, and may have expired since.
+        let sent = Instant::now();
+        match service.renew(name, token, options.ttl).await {
+            Ok(()) => return Ok(Some((token, sent + options.ttl))),
+            Err(error) if !error.is_fenced() => return Err(error),
+            Err(_) if began.elapsed() >= options.wait => return Ok(None),
+            Err(_) => options.wait = options.wait.saturating_sub(began.elapsed()),
         }
     }
 }

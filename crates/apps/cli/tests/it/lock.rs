@@ -193,6 +193,29 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
 }
 
 #[test]
+fn a_waiter_that_was_frozen_during_its_turn_waits_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, shell) = start(directory.path());
+    let first = "touch began; while ! test -e go; do sleep 0.05; done";
+    let holder = shell.spawn(&["lock", "l", "--", "sh", "-c", first]);
+    shell.wait_for("began");
+    let waiter = shell.spawn(&["lock", "l", "--ttl", "3s", "--wait", "2m", "--", "true"]);
+    wait_until("it waits", || {
+        shell.run(&["lock", "l"]).1.ends_with("; 1 waiting\n")
+    });
+    kill_process(pid(&waiter), Signal::STOP).unwrap();
+    fs::write(directory.path().join("go"), "").unwrap();
+    assert_eq!(told(holder).0, Some(0));
+    wait_until("its turn is over", || {
+        shell.run(&["lock", "l"]).0 == Some(1)
+    });
+    kill_process(pid(&waiter), Signal::CONT).unwrap();
+    let (code, _, errors) = told(waiter);
+    assert_eq!(code, Some(0), "{errors}");
+    cluster.stop();
+}
+
+#[test]
 fn a_command_whose_lock_is_lost_is_ended() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, shell) = start(directory.path());
