@@ -205,7 +205,13 @@ async fn supervise(
                 if let Some((_, ids)) = signalled.filter(|(at, _)| at.elapsed() < grace) {
                     running.wait_for_all(ids, grace).await?;
                 }
+                let is_certain = lock.is_certain();
                 free(lock).await;
+                if !is_certain {
+                    let name = &args.name;
+                    note!("error: the lock {name:?} is lost, perhaps before the command ended");
+                    return Ok(TROUBLE);
+                }
                 return Ok(code_of(ended.context("cannot get the command's exit status")?));
             }
             signal = signals.next() => signalled = Some((Instant::now(), running.pass_on(signal))),

@@ -75,6 +75,8 @@ pub struct Lock {
     name: Bytes,
     token: u64,
     lost: watch::Receiver<Option<Arc<str>>>,
+    /// See [`Renewals::sure_until`].
+    sure_until: watch::Receiver<Instant>,
     /// Closing it stops the renewals and releases the lock.
     stop: Option<oneshot::Sender<()>>,
     renewals: JoinHandle<Result<(), Failed>>,
@@ -104,19 +106,21 @@ impl Lock {
             return Ok(None);
         };
         let (lose, lost) = watch::channel(None);
+        let (extend, sure_until) = watch::channel(sure_until);
         let (stop, stopped) = oneshot::channel();
         let renewals = Renewals {
             service,
             name: name.clone(),
             token,
             ttl: options.ttl,
-            sure_until,
+            sure_until: extend,
             lose,
         };
         Ok(Some(Self {
             name,
             token,
             lost,
+            sure_until,
             stop: Some(stop),
             renewals: tokio::spawn(renewals.run(stopped)),
         }))
@@ -132,6 +136,13 @@ impl Lock {
     #[must_use]
     pub const fn token(&self) -> u64 {
         self.token
+    }
+
+    /// Whether the lock cannot have expired so far. After a pause of this process, that is known
+    /// before [`Self::lost`] returns.
+    #[must_use]
+    pub fn is_certain(&self) -> bool {
+        self.lost.borrow().is_none() && Instant::now() < *self.sure_until.borrow()
     }
 
     /// Waits until the lock is lost, and returns the reason.
@@ -217,13 +228,13 @@ struct Renewals {
     token: u64,
     ttl: Duration,
     /// The lock is certainly held until then, even if messages are lost or delayed.
-    sure_until: Instant,
+    sure_until: watch::Sender<Instant>,
     lose: watch::Sender<Option<Arc<str>>>,
 }
 
 impl Renewals {
     /// Renews the lock until it is lost, or until `stopped`, which releases it.
-    async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failed> {
+    async fn run(self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failed> {
         let mut pause = self.ttl / RENEWED_AFTER;
         loop {
             tokio::select! {
@@ -236,13 +247,14 @@ impl Renewals {
             }
             let sent = Instant::now();
             let renewed = self.service.renew(&self.name, self.token, self.ttl);
-            let why = match timeout_at(self.sure_until, renewed).await {
+            let sure_until = *self.sure_until.borrow();
+            let why = match timeout_at(sure_until, renewed).await {
                 Ok(Ok(())) => {
-                    self.sure_until = sent + self.ttl;
+                    self.sure_until.send_replace(sent + self.ttl);
                     pause = self.ttl / RENEWED_AFTER;
                     continue;
                 }
-                Ok(Err(error)) if !error.is_fenced() && Instant::now() < self.sure_until => {
+                Ok(Err(error)) if !error.is_fenced() && Instant::now() < sure_until => {
                     pause = self.ttl / REPEATED_AFTER;
                     continue;
                 }

@@ -187,7 +187,7 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     // The command writes before its frozen parent can notice the loss, so only fencing stops it.
     assert_eq!(shell.wait_for_line("refused"), "1\n");
     kill_process(pid(&frozen), Signal::CONT).unwrap();
-    told(frozen);
+    assert_eq!(told(frozen).0, Some(125));
     assert_eq!(shell.run(&["get", "state"]).1, "new\n");
     cluster.stop();
 }
