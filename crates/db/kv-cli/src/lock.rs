@@ -130,8 +130,9 @@ fn is_there(program: &OsStr) -> bool {
     if program.as_encoded_bytes().contains(&b'/') {
         return Path::new(program).exists();
     }
-    let path = env::var_os("PATH").unwrap_or_default();
-    env::split_paths(&path).any(|dir| dir.join(program).exists())
+    // Without the variable, the system searches a default path.
+    let path = env::var_os("PATH");
+    path.is_none_or(|path| env::split_paths(&path).any(|dir| dir.join(program).exists()))
 }
 
 /// Acquires the lock, runs the command, and releases the lock.
