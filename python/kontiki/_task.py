@@ -39,8 +39,8 @@ COMBINED_VALUES_MIN = 32
 BUFFERED_VALUES_MAX = 500_000
 # The records whose keys are listed at once, while they are in the CPU's cache.
 LISTED_RECORDS = 128
-# The first records of a task, whose pairs are checked. Checking all would slow the mapper down.
-CHECKED_RECORDS = 100
+# The first pairs of a task, which are checked. Checking all would slow the mapper down.
+CHECKED_PAIRS = 100
 # A longer list of keys or values is written as several lines.
 LIST_BYTES_MAX = 1 << 20
 VALUES_BYTES_MAX = 32 << 20
@@ -206,6 +206,7 @@ class Task:
         self.read: tuple[int, Iterator[Any]] = (0, iter(()))
         self.groups: defaultdict[Any, list[Any]] = defaultdict(list)
         self.is_counting = self.sort_by is None
+        self.checked = 0
 
     def map(self, source: BinaryIO) -> None:
         batches = iter(lambda: source.read(BATCH_BYTES) + source.readline(), b"")
@@ -221,9 +222,12 @@ class Task:
                 for record in self.track(records):
                     _write_rows(_yielded(self.mapper(record), "mapper"), self.out)
                 continue
-            if number == 1:
-                self.add(self.checked_pairs, records[:CHECKED_RECORDS])
-                del records[:CHECKED_RECORDS]
+            # A mapper that filters may yield nothing for a long time.
+            start = 0
+            while start < len(records) and self.checked < CHECKED_PAIRS:
+                self.add(self.checked_pairs, records[start : start + CHECKED_PAIRS])
+                start += CHECKED_PAIRS
+            del records[:start]
             self.add(self.mapper, records)
             if number % BATCHES_PER_COMBINE == 0:
                 self.shrink()
@@ -251,6 +255,7 @@ class Task:
         for pair in _yielded(self.mapper(record), "mapper"):
             if isinstance(pair, dict | set | str | bytes):
                 raise TypeError(f"with a reducer, the mapper must yield pairs, not {pair!r}")
+            self.checked += 1
             yield pair
 
     def add(self, mapper: Callable[[Any], Any], records: list[Any]) -> None:

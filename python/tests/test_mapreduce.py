@@ -93,9 +93,11 @@ class Tasks(unittest.TestCase):
 
     def test_a_dict_is_not_taken_for_a_pair(self) -> None:
         functions = pickle.dumps((pairs_of, total, None, None))
-        task = _task.Task({"functions": functions, "with_path": False, "rows": False}, io.BytesIO())
-        with self.assertRaisesRegex(TypeError, "must yield pairs"):
-            task.map(io.BytesIO(b'[{"user": "ann", "n": 5}]\n'))
+        job = {"functions": functions, "with_path": False, "rows": False}
+        for skipped in (0, 100_000):
+            source = io.BytesIO(b"[]\n" * skipped + b'[{"user": "ann", "n": 5}]\n')
+            with self.assertRaisesRegex(TypeError, "must yield pairs"):
+                _task.Task(job, io.BytesIO()).map(source)
 
 
 class Jobs(unittest.TestCase):
