@@ -56,6 +56,8 @@ class Result:
     def _metadata(self, name: str) -> Any:
         if "://" in self.location:
             raise KontikiError(f"{self.location} is in an object store: read it with its client")
+        if self._temporary is not None and not Path(self.location).exists():
+            raise KontikiError("the temporary output ended with the original Result: pass output=")
         if not Path(self.location, "_SUCCESS").exists():
             raise KontikiError(f"{self.location} has no _SUCCESS: it is not a finished output")
         return json.loads(Path(self.location, "_kontiki", name).read_bytes())

@@ -52,6 +52,8 @@ _CONTROL_BYTES = bytes(range(0x0C))
 _ESCAPED = re.compile(rb"\x0b(.)")
 _END = b"\x01"
 _NINE = ord("9")
+# The types of pandas' missing values.
+_MISSING = ("NaTType", "NAType")
 
 
 def order(key: Any) -> bytes:
@@ -62,7 +64,7 @@ def order(key: Any) -> bytes:
         return b"s" + _escape(key.encode(errors="surrogatepass"))
     if isinstance(key, tuple):
         return b"t" + b"".join(map(order, key)) + _END
-    if key is None:
+    if key is None or type(key).__name__ in _MISSING:
         return b"0"
     if isinstance(key, numbers.Integral):
         return b"1" + _number(int(key))
@@ -77,6 +79,9 @@ def order(key: Any) -> bytes:
     if isinstance(key, Decimal | Fraction):
         is_finite = isinstance(key, Fraction) or key.is_finite()
         return b"1" + _number(Fraction(key) if is_finite else float(key))
+    if type(key).__name__ == "datetime64" and type(key.item()) is datetime.date:
+        # A day equals its first second.
+        return order(key.astype("datetime64[s]"))
     if type(key).__name__ == "datetime64" and isinstance(key.item(), int) and "." in str(key):
         # Below a microsecond, NumPy converts it to an integer.
         seconds, fraction = str(key).split(".")
@@ -130,6 +135,8 @@ def _number(number: float | Fraction) -> bytes:
 
 
 def _to_json(value: Any) -> Any:
+    if type(value).__name__ in _MISSING:
+        return None
     if getattr(getattr(value, "dtype", None), "kind", "") == "M":
         # `tolist` turns times finer than a microsecond into integers.
         if value.ndim:

@@ -19,6 +19,7 @@ from typing import Any
 from unittest import mock
 
 import numpy as np
+import pandas as pd
 
 import kontiki
 from kontiki import _task
@@ -230,13 +231,17 @@ class Jobs(unittest.TestCase):
         times = [
             np.datetime64(f"2024-01-01T00:00:{seconds}", unit)
             for seconds in ["00", "00.000000001", "00.000001", "00.5", "01"]
-            for unit in ("s", "us", "ns")
+            for unit in ("M", "D", "s", "us", "ns")
         ]
         groups: list[list[Any]] = [[*numbers, *exact, *decimals, 0.1], texts, pairs, times]
         for keys in groups:
             for a, b in itertools.product(keys, repeat=2):
                 self.assertEqual((order(a) < order(b), order(a) == order(b)), (a < b, a == b))
                 self.assertFalse(set(order(a)) & set(b"\t\n"))
+
+    def test_missing_values_of_pandas_are_none(self) -> None:
+        for missing in (pd.NaT, pd.NA):
+            self.assertEqual((order(missing), _task._encode([missing])), (order(None), "[null]"))
 
     def test_numpy_times_are_written_as_text_in_every_unit(self) -> None:
         for unit in ("s", "us", "ns"):
