@@ -15,6 +15,7 @@ use stdx::NodeId;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
@@ -52,23 +53,33 @@ pub struct LogArgs {
 ///
 /// If it is not a valid filter.
 pub fn filter(args: &LogArgs) -> Result<EnvFilter> {
-    // Any word parses as a module filter, so a mistyped level would silence all logging.
-    let text = &args.log_level;
-    if [
-        "verbose", "warning", "notice", "err", "fatal", "critical", "all",
-    ]
-    .contains(&text.as_str())
-    {
-        let message = format!("{text} is not a log level: use error, warn, info, debug or trace");
+    let (directives, words) = directives(&args.log_level);
+    for word in words {
+        let message = format!("{word} is not a log level: use error, warn, info, debug or trace");
         announce(Level::WARN, message);
-        return Ok(EnvFilter::new("warn"));
     }
-    EnvFilter::try_new(&args.log_level).map_err(|error| {
+    EnvFilter::try_new(directives).map_err(|error| {
         anyhow!(error).context(Hint::new(
             format!("invalid --log-level {}", args.log_level),
             "use a level such as info, or filters such as warn,kv=debug",
         ))
     })
+}
+
+/// A filter's directives, and its bare words if none is a level. Those parse as module names, so a
+/// mistyped level would silence all logging: the default level is added.
+fn directives(text: &str) -> (String, Vec<&str>) {
+    let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let bare = parts
+        .clone()
+        .filter(|it| !it.contains(['=', '[', ']', ':']));
+    let (levels, words): (Vec<_>, Vec<_>) = bare.partition(|it| it.parse::<LevelFilter>().is_ok());
+    let words = if levels.is_empty() { words } else { Vec::new() };
+    let mut parts: Vec<_> = parts.collect();
+    if parts.is_empty() || !words.is_empty() {
+        parts.insert(0, "warn");
+    }
+    (parts.join(","), words)
 }
 
 /// Starts logging. Each line names `node`, to tell the processes of one terminal apart.
@@ -238,5 +249,25 @@ impl Write for Prefixed {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistyped_level_does_not_silence_the_log() {
+        for (text, filter, words) in [
+            ("WARNING", "warn,WARNING", &["WARNING"][..]),
+            ("degub,kv=debug", "warn,degub,kv=debug", &["degub"]),
+            ("", "warn", &[]),
+            ("Info , kv=debug", "Info,kv=debug", &[]),
+            ("kv=debug", "kv=debug", &[]),
+            ("warn,kv", "warn,kv", &[]),
+            ("off", "off", &[]),
+        ] {
+            assert_eq!(directives(text), (filter.to_owned(), words.to_vec()));
+        }
     }
 }
