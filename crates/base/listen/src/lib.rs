@@ -48,7 +48,7 @@ pub use identity::{Identity, name_in};
 pub use listener::{Connection, KEEPALIVE, Listener, Socket, bind};
 pub use nodes::{LOOPBACK_NAMES, NODES_FILE, OWN_AUTHORITY_PREFIX, is_host_name};
 pub use probe::{Protocol, probe};
-pub use quotas::{Allowance, Guests, Held, TooMuch, client_of};
+pub use quotas::{Allowance, Guests, Held, TooMuch, ZeroQuota, client_of};
 pub use serving::{Boxed, serve_until};
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use tls::{Demand, Speech, Tls};

@@ -24,6 +24,30 @@ pub struct Allowance {
     pub memory: Option<u64>,
 }
 
+impl Allowance {
+    /// Validates the limits.
+    ///
+    /// # Errors
+    ///
+    /// If one is zero, which would refuse every client rather than mean "unlimited".
+    pub fn checked(self) -> Result<Self, ZeroQuota> {
+        let flag = match (self.connections, self.bytes_per_second, self.memory) {
+            (Some(0), ..) => "--client-connections",
+            (_, Some(0), _) => "--client-rate",
+            (.., Some(0)) => "--client-memory",
+            _ => return Ok(self),
+        };
+        Err(ZeroQuota { flag })
+    }
+}
+
+/// A limit of an [`Allowance`] is zero.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Error)]
+#[error("{flag} must be above zero; omit it for no limit")]
+pub struct ZeroQuota {
+    flag: &'static str,
+}
+
 /// A client has exceeded its memory quota.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Error)]
 #[error(
@@ -223,6 +247,17 @@ pub fn client_of(address: IpAddr) -> IpAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_limit_of_zero_is_refused() {
+        let mut allowance = Allowance::default().checked().unwrap();
+        allowance.memory = Some(0);
+        let error = allowance.checked().unwrap_err().to_string();
+        assert!(
+            error.starts_with("--client-memory must be above"),
+            "{error}"
+        );
+    }
 
     fn from(address: &str) -> SocketAddr {
         format!("{address}:1").parse().unwrap()

@@ -272,7 +272,8 @@ impl Settings {
                 connections: self.client_connections,
                 bytes_per_second: self.client_rate.map(ByteSize::get),
                 memory: self.client_memory.map(ByteSize::get),
-            },
+            }
+            .checked()?,
             advertise: self.advertise,
             cluster,
             zone,

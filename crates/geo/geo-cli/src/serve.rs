@@ -129,7 +129,8 @@ fn options(args: ServeArgs) -> Result<Options> {
         connections: args.client_connections,
         bytes_per_second: args.client_rate.map(ByteSize::get),
         memory: args.client_memory.map(ByteSize::get),
-    };
+    }
+    .checked()?;
     options.reach = Reach::of_flags(args.insecure_listen, args.tls_dir.is_some());
     let demand = if args.tls_optional {
         Demand::WherePossible
