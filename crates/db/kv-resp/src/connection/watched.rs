@@ -71,38 +71,8 @@ fn watchable<'a>(request: &Request<'a>) -> impl Iterator<Item = &'a [u8]> {
 impl Connection {
     /// Runs the `WATCH` that the input begins with.
     pub(super) async fn watch(&mut self) {
-        // A stale view can only cause a spurious abort: the transaction compares versions when it
-        // is applied, and versions are never reused.
-        let result = if self.frontend.handle.database().is_sharded() {
-            self.ask_for_versions().await
-        } else {
-            match self.frontend.handle.database().read_barrier().await {
-                Ok(()) => self.note_versions(),
-                Err(error) => Err(CommandError::of_read(error)),
-            }
-        };
-        match result {
-            Ok(()) => self.output.extend_from_slice(b"+OK\r\n"),
-            Err(error) => self.refuse(error),
-        }
-    }
-
-    fn note_versions(&mut self) -> Result<(), CommandError> {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
-            return Ok(());
-        };
-        self.done += request.consumed();
-        let view = self.frontend.handle.database().view();
-        for key in watchable(&request) {
-            self.watched.add(key, || version_of(&view, key))?;
-        }
-        Ok(())
-    }
-
-    /// Reads the watched keys' versions in a sharded cluster.
-    async fn ask_for_versions(&mut self) -> Result<(), CommandError> {
-        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
-            return Ok(());
+            return;
         };
         let mut distinct = BTreeSet::new();
         let keys = watchable(&request).filter(|key| distinct.insert(*key));
@@ -110,8 +80,33 @@ impl Connection {
         let keys = keys.take(limits::WATCHED_KEYS_MAX + 1);
         let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
         self.done += request.consumed();
+        let result = if self.frontend.handle.database().is_sharded() {
+            self.ask_for_versions(&keys).await
+        } else {
+            self.note_versions(&keys).await
+        };
+        match result {
+            Ok(()) => self.output.extend_from_slice(b"+OK\r\n"),
+            Err(error) => self.refuse(error),
+        }
+    }
+
+    async fn note_versions(&mut self, keys: &[Vec<u8>]) -> Result<(), CommandError> {
+        // A stale view can only cause a spurious abort: the transaction compares versions when it
+        // is applied, and versions are never reused.
+        let database = self.frontend.handle.database();
+        (database.read_barrier().await).map_err(CommandError::of_read)?;
+        let view = database.view();
+        for key in keys {
+            self.watched.add(key, || version_of(&view, key))?;
+        }
+        Ok(())
+    }
+
+    /// Reads the watched keys' versions in a sharded cluster.
+    async fn ask_for_versions(&mut self, keys: &[Vec<u8>]) -> Result<(), CommandError> {
         let mut looks = Batch::new();
-        for key in &keys {
+        for key in keys {
             let with_value = false;
             looks.push(&Command::Look { key, with_value });
         }

@@ -10,6 +10,7 @@ mod diagnostics;
 mod events;
 #[cfg(target_os = "linux")]
 mod long_commands;
+mod outage;
 mod permissions;
 mod pubsub;
 mod replicas;
