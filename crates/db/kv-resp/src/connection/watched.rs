@@ -85,6 +85,10 @@ impl Connection {
         } else {
             self.note_versions(&keys).await
         };
+        if let (Err(_), Some(key)) = (&result, keys.into_iter().next()) {
+            // A change could go unnoticed now. No key has this version, so the transaction aborts.
+            self.watched.keys = vec![(key, u64::MAX)];
+        }
         match result {
             Ok(()) => self.output.extend_from_slice(b"+OK\r\n"),
             Err(error) => self.refuse(error),

@@ -51,3 +51,17 @@ async fn every_request_gets_exactly_one_reply() {
         assert_eq!(client.next().await, "next", "{request}: {reply}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_watch_aborts_the_transaction() {
+    let mut site = minority().await;
+    let mut client = site.connect(n(1)).await;
+    client.until("WATCH k", "-CLUSTERDOWN").await;
+    client.call("UNWATCH").await;
+    assert!(client.call("WATCH k").await.starts_with("-CLUSTERDOWN"));
+    site.cluster.start(n(2)).await;
+    site.connect(n(1)).await.write("SET k other").await;
+    client.send("MULTI\nSET k lost\nEXEC").await;
+    client.expect(&["OK", "QUEUED", "nil"]).await;
+    assert_eq!(client.retry("GET k").await, "other");
+}

@@ -190,6 +190,7 @@ impl<'a> Session<'a> {
             }
             bytes += key.len();
             if self.watched.len() == WATCHED_MAX || bytes > MIB {
+                self.watched = [(keys[0].clone(), u64::MAX)].into();
                 return Err(Expect::Error("ERR more than 1,024 keys"));
             }
             self.watched.insert(key.clone(), self.model.version(key));
