@@ -544,8 +544,9 @@ impl Client {
             };
         }
         let deadline = Instant::now() + self.timeout;
-        if repeat == Repeat::IfNotExecuted {
-            self.skip_silent_nodes().await;
+        match repeat {
+            Repeat::IfNotExecuted => self.skip_silent_nodes().await,
+            Repeat::Always => self.skip_silent_node_if_hurried().await,
         }
         let mut backoff = BACKOFF;
         // Whether an earlier attempt may have been executed, or may yet be.
@@ -599,6 +600,10 @@ impl Client {
                 };
             }
             self.move_on(&target, &status, &mut backoff).await;
+            // Until the election ends, a follower redirects to a leader that may be frozen.
+            if repeat == Repeat::IfNotExecuted && Instant::now() + self.timeout / 2 < deadline {
+                self.probe_nodes(2).await;
+            }
         }
     }
 
@@ -609,6 +614,7 @@ impl Client {
         call: impl Fn(KvClient<Channel>, Request<Q>) -> F,
     ) -> Result<R, Failed> {
         let deadline = Instant::now() + self.timeout;
+        self.skip_silent_node_if_hurried().await;
         let (mut backoff, mut timeouts) = (BACKOFF, 0);
         let mut search = self.channels.search();
         loop {

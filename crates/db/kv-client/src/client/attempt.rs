@@ -23,11 +23,22 @@ impl Client {
     /// Passes over the nodes that do not answer, if none has answered yet. A request that cannot be
     /// retried would spend its whole timeout at a frozen node, and so would every new client.
     pub(super) async fn skip_silent_nodes(&self) {
+        if !self.channels.has_heard() {
+            self.probe_nodes(2).await;
+        }
+    }
+
+    /// The same for the first node, if a call that can be retried has time for only one attempt.
+    pub(super) async fn skip_silent_node_if_hurried(&self) {
+        if self.attempt_timeout >= self.timeout && !self.channels.has_heard() {
+            self.probe_nodes(1).await;
+        }
+    }
+
+    /// Passes over up to `count` silent nodes, each after at most a quarter of the timeout.
+    pub(super) async fn probe_nodes(&self, count: usize) {
         let span = self.attempt_timeout.min(self.timeout / 4);
-        for _ in 1..self.channels.count().min(3) {
-            if self.channels.has_heard() {
-                return;
-            }
+        for _ in 1..self.channels.count().min(count + 1) {
             let target = self.channels.preferred();
             let mut admin = AdminClient::new(target.channel.clone());
             // Any outcome but silence leaves the diagnosis to the request itself.
