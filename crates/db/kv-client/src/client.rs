@@ -170,6 +170,15 @@ impl Client {
         })
     }
 
+    /// A clone whose calls have another timeout. It shares the connections.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self {
+            timeout,
+            ..self.clone()
+        }
+    }
+
     /// Stores a value.
     pub async fn put(
         &self,

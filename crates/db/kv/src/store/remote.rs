@@ -22,12 +22,12 @@ pub(super) struct Remote {
 
 impl Remote {
     pub(super) async fn open(addresses: &[String]) -> Result<Self, StoreError> {
-        let mut options = Options::from_environment(addresses)?;
+        let options = Options::from_environment(addresses)?;
         let store = Self {
             client: Client::new(&options)?,
         };
-        options.timeout = OPEN_TIMEOUT;
-        let probe = Client::new(&options)?;
+        // The store's first call then goes to the node that has answered.
+        let probe = store.client.with_timeout(OPEN_TIMEOUT);
         let key = Bytes::from_static(PROBE_KEY);
         let Err(failed) = probe.get(key, Consistency::Linearizable).await else {
             return Ok(store);
