@@ -67,6 +67,8 @@ enum Next {
     Read,
     /// The output buffer is full.
     Flush,
+    /// Reads have taken so long that the thread's other connections get a turn.
+    Yield,
     /// The batch must run before anything else can.
     Execute,
     /// Reads must wait for a read barrier.
@@ -124,6 +126,8 @@ pub(super) struct Connection {
     /// When the last input arrived. One clock reading serves several purposes, because at this rate
     /// readings cost a few percent of the CPU time.
     arrived: Instant,
+    /// The time that reads have taken since the connection last yielded its thread.
+    read_time: Duration,
     output: BytesMut,
     batch: Batch,
     pending: Vec<Pending>,
@@ -166,6 +170,7 @@ impl Connection {
             prefetched: 0,
             read_bytes: limits::READ_BYTES,
             arrived: Instant::now(),
+            read_time: Duration::ZERO,
             output: BytesMut::new(),
             batch: Batch::new(),
             pending: Vec::new(),
@@ -197,6 +202,7 @@ impl Connection {
                     }
                 }
                 Next::Flush => self.flush().await?,
+                Next::Yield => self.yield_thread().await,
                 Next::Execute => self.execute().await,
                 Next::Barrier => self.wait_to_read().await,
                 Next::Listing(command, parse) => self.list(command, parse).await,
@@ -247,10 +253,18 @@ impl Connection {
             if self.output.len() >= limits::OUTPUT_BYTES_MAX {
                 return Next::Flush;
             }
+            if self.read_time >= limits::READ_TURN_TIME && self.done < self.input.len() {
+                return Next::Yield;
+            }
             if let Some(next) = self.step() {
                 return next;
             }
         }
+    }
+
+    async fn yield_thread(&mut self) {
+        self.read_time = Duration::ZERO;
+        tokio::task::yield_now().await;
     }
 
     /// Runs one request, or several reads.

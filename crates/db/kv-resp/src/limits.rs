@@ -47,6 +47,9 @@ pub(super) const READS_PER_VIEW_MAX: usize = 256;
 /// The time after which a pipeline's reads end their view.
 pub(super) const VIEW_TIME_MAX: Duration = Duration::from_millis(2);
 
+/// The time that a connection's reads may take before it yields its thread.
+pub(super) const READ_TURN_TIME: Duration = Duration::from_millis(10);
+
 /// Less input than this has too few keys to prefetch them.
 pub(super) const PREFETCH_BYTES_MIN: usize = 64;
 

@@ -245,6 +245,7 @@ impl Connection {
             stats.writes.record(spent);
         } else {
             stats.reads.record(spent);
+            self.read_time += spent;
         }
         // The commands ran as one batch, so each is charged an equal share of the time.
         let share = spent / u32::try_from(self.pending.len().max(1)).unwrap_or(u32::MAX);

@@ -154,7 +154,11 @@ impl Connection {
         };
         match waited {
             // The barrier also holds for later views.
-            Ok(()) => while self.run_reads(&Ok(&frontend.handle.database().view()), |_, _| true) {},
+            Ok(()) => {
+                while self.run_reads(&Ok(&frontend.handle.database().view()), |_, _| true) {
+                    self.yield_thread().await;
+                }
+            }
             // This node's disk is full or stalled. Writes are forwarded and succeed, so reads must,
             // too.
             Err(ReadError::Behind) => self.reads_at_leader = true,
@@ -292,6 +296,7 @@ impl Connection {
         let now = Instant::now();
         stats.spend(index, now - since);
         stats.reads.record(now - self.arrived);
+        self.read_time += now - began;
         self.took(now - began);
         is_late
     }

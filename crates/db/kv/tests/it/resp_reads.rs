@@ -1,7 +1,9 @@
 //! Reads run where their data is, and transactions list keys on every topology.
 
+use std::num::NonZeroUsize;
+
 use kv::node::Feature;
-use kv::resp_server::Options;
+use kv::resp_server::{Options, RespServer};
 use kv_core::limits::KEY_BYTES_MAX;
 use resp::Value;
 use tokio::task::spawn_blocking;
@@ -184,4 +186,35 @@ async fn a_read_only_transaction_has_a_bounded_reply() {
         assert_eq!(show(&replies[34]), refusal);
     })
     .await;
+}
+
+/// Both clients share a thread. The second ends the slow reads early, by deleting their key.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pipeline_of_slow_reads_lets_other_clients_run() {
+    for cluster in [
+        TestCluster::started(1).await,
+        three_groups(&[1, 2, 3]).await,
+    ] {
+        let options = Options {
+            listen: "127.0.0.1:0".to_owned(),
+            threads: NonZeroUsize::MIN,
+            ..Options::default()
+        };
+        let server = RespServer::start(cluster.handle(n(1)), &options).unwrap();
+        let [mut slow, mut other] = [(); 2].map(|()| Client::connect(server.local_addr()));
+        let run = move || {
+            let members: Vec<_> = (0..10_000).map(|it| it.to_string()).collect();
+            assert_eq!(
+                slow.line(&format!("SADD s {}", members.join(" "))),
+                ":10000"
+            );
+            let reads = "SINTERCARD 2 s s\r\n".repeat(600);
+            slow.send(format!("SET started 1\r\n{reads}").as_bytes());
+            testkit::eventually("the first write", || other.line("EXISTS started") == ":1");
+            assert_eq!(other.line("DEL s"), ":1");
+            let replies: Vec<_> = (0..=600).map(|_| show(&slow.receive())).collect();
+            assert_eq!(replies[600], ":0");
+        };
+        spawn_blocking(run).await.unwrap();
+    }
 }
