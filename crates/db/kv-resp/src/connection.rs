@@ -45,6 +45,7 @@ use resp::{Decoder, Encoder, Protocol, Request};
 use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
 use super::clients::Client;
+use super::denials::Origin;
 use super::error::{CommandError, not_upgraded};
 use super::limits;
 use super::session::{Flow, Frontend, Session};
@@ -414,9 +415,13 @@ impl Connection {
     /// Replies to a request that may not run.
     #[cold]
     fn reject(&mut self, rejected: Rejected, is_exec: bool) {
+        let origin = match self.transaction {
+            Some(_) => Origin::Transaction,
+            None => Origin::TopLevel,
+        };
         let error = match rejected {
             Rejected::Error(error) => error,
-            Rejected::Denied(denial) => self.log_denial(*denial),
+            Rejected::Denied(denial) => self.log_denial(*denial, origin),
             Rejected::Hangup => CommandError::fixed("ERR unknown command"),
         };
         if is_exec {
@@ -453,6 +458,12 @@ enum Rejected {
     Denied(Box<Denial>),
     /// An HTTP request, perhaps from a browser in a cross-protocol attack.
     Hangup,
+}
+
+impl From<CommandError> for Rejected {
+    fn from(error: CommandError) -> Self {
+        Self::Error(error)
+    }
 }
 
 /// The command that a request names, if it is known and its arity matches.

@@ -40,13 +40,31 @@ impl Reason {
     }
 }
 
+/// Where a denied command was sent.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Origin {
+    TopLevel,
+    Transaction,
+    Script,
+}
+
+impl Origin {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::TopLevel => "toplevel",
+            Self::Transaction => "multi",
+            Self::Script => "lua",
+        }
+    }
+}
+
 /// One entry of the log.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) id: u64,
     pub(super) count: u64,
     pub(super) reason: Reason,
-    pub(super) in_transaction: bool,
+    pub(super) origin: Origin,
     pub(super) object: Vec<u8>,
     pub(super) user: Vec<u8>,
     pub(super) client: String,
@@ -83,7 +101,7 @@ impl Frontend {
         reason: Reason,
         mut object: Vec<u8>,
         user: &[u8],
-        in_transaction: bool,
+        origin: Origin,
     ) {
         object.truncate(OBJECT_BYTES_MAX);
         let user = user[..user.len().min(OBJECT_BYTES_MAX)].to_vec();
@@ -92,7 +110,7 @@ impl Frontend {
         let client = describe_client(self, client).trim_end().to_owned();
         let mut kept = self.denials.0.lock();
         let is_same = |it: &Entry| {
-            (it.reason, it.in_transaction) == (reason, in_transaction)
+            (it.reason, it.origin) == (reason, origin)
                 && (&it.object, &it.user) == (&object, &user)
                 && it.last.elapsed() < GROUPED
         };
@@ -114,7 +132,7 @@ impl Frontend {
                 id,
                 count: 1,
                 reason,
-                in_transaction,
+                origin,
                 object,
                 user,
                 client,

@@ -142,17 +142,12 @@ fn log(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
     out.array(entries.len());
     for entry in entries {
         let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let context = if entry.in_transaction {
-            "multi"
-        } else {
-            "toplevel"
-        };
         out.map(10);
         out.bulk(b"count");
         out.integer(number(entry.count));
         for (name, value) in [
             ("reason", entry.reason.name().as_bytes()),
-            ("context", context.as_bytes()),
+            ("context", entry.origin.name().as_bytes()),
             ("object", &entry.object),
             ("username", &entry.user),
         ] {

@@ -14,7 +14,7 @@ use resp::{Encoder, Request};
 use super::transaction::NOT_IN_TRANSACTION;
 use super::{Connection, Next, Rejected, check};
 use crate::commands::{hello, hello_words};
-use crate::denials::Reason;
+use crate::denials::{Origin, Reason};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::{Frontend, Session};
 
@@ -282,12 +282,11 @@ impl Connection {
     }
 
     /// Adds a denial to `ACL LOG`, and returns its error.
-    pub(super) fn log_denial(&self, denial: Denial) -> CommandError {
+    pub(super) fn log_denial(&self, denial: Denial, origin: Origin) -> CommandError {
         if let Some((reason, object)) = denial.reason {
-            let in_transaction = self.transaction.is_some();
             let user = self.auth.caller.who().map_or(&[][..], |known| &known.name);
             self.frontend
-                .note_denial(&self.client, reason, object, user, in_transaction);
+                .note_denial(&self.client, reason, object, user, origin);
         }
         denial.error
     }
@@ -373,7 +372,13 @@ impl Connection {
                 Ok(())
             }
             Ok(None) => {
-                frontend.note_denial(&self.client, Reason::Auth, b"AUTH".to_vec(), name, false);
+                frontend.note_denial(
+                    &self.client,
+                    Reason::Auth,
+                    b"AUTH".to_vec(),
+                    name,
+                    Origin::TopLevel,
+                );
                 Err(CommandError::fixed(
                     "WRONGPASS invalid username-password pair or user is disabled.",
                 ))

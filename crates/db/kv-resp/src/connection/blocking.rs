@@ -23,6 +23,7 @@ use super::Connection;
 use super::auth::{allows, explain};
 use super::notices::revoke;
 use crate::clients::Client;
+use crate::denials::Origin;
 use crate::error::{CommandError, FromNode as _};
 use crate::pushes::Unblock;
 use crate::query;
@@ -425,7 +426,14 @@ impl Wait {
         let request = decoder.decode(&self.request).ok().flatten();
         let request = request.ok_or(CommandError::SYNTAX)?;
         allows(&self.frontend, known, self.command, &request).map_err(|denied| {
-            let (why, ..) = explain(known, self.command, &request, denied);
+            let (why, reason, object) = explain(known, self.command, &request, denied);
+            (self.frontend).note_denial(
+                &self.client,
+                reason,
+                object,
+                &known.name,
+                Origin::TopLevel,
+            );
             CommandError::new(format!("NOPERM {why}"))
         })
     }

@@ -36,14 +36,14 @@ impl<'a> Terms<'a> {
         auth: &Auth,
         request: &mut Request<'a>,
         first: Command,
-    ) -> Result<(Self, Command), CommandError> {
+    ) -> Result<(Self, Command), Rejected> {
         let (mut terms, mut command) = (Self::default(), first);
         loop {
             let arguments = match command.spec.handler {
                 Handler::Control(Control::Once) if terms.token.is_none() => {
                     let token = request.get(1).unwrap_or_default();
                     if token.is_empty() || token.len() > kv_core::limits::REQUEST_NAME_BYTES_MAX {
-                        return Err(CommandError::fixed("ERR a token has 1 to 256 bytes"));
+                        return Err(CommandError::fixed("ERR a token has 1 to 256 bytes").into());
                     }
                     terms.token = Some(token);
                     2
@@ -57,12 +57,7 @@ impl<'a> Terms<'a> {
                 _ => return Ok((terms, command)),
             };
             *request = request.skip(arguments);
-            command = match admit(frontend, auth, request) {
-                Ok(command) => command,
-                Err(Rejected::Error(error)) => return Err(error),
-                Err(Rejected::Denied(denial)) => return Err(denial.error),
-                Err(Rejected::Hangup) => return Err(CommandError::fixed("ERR unknown command")),
-            };
+            command = admit(frontend, auth, request)?;
         }
     }
 
@@ -135,7 +130,11 @@ impl Connection {
         let refused = |text| Err(CommandError::fixed(text));
         let mut batch = Batch::new();
         let result = match Terms::take(&self.frontend, &self.auth, &mut request, first) {
-            Err(error) => Err(error),
+            Err(rejected) => {
+                self.done += bytes;
+                self.reject(rejected, is_exec);
+                return None;
+            }
             Ok((terms, command)) => match command.spec.handler {
                 Handler::Control(Control::Exec) if in_transaction => {
                     self.terms = terms.keep();

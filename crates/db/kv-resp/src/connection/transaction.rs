@@ -10,6 +10,7 @@ use super::notices::{revoke, track};
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
 use crate::databases::selected_by;
+use crate::denials::Origin;
 use crate::error::CommandError;
 use crate::limits;
 
@@ -180,7 +181,10 @@ impl Connection {
             commands.extend(admitted.as_ref().map(|it| it.index));
             changes_tracking |= (admitted.as_ref())
                 .is_ok_and(|it| matches!(it.spec.name, "client|tracking" | "client|caching"));
-            is_denied |= matches!(admitted, Err(Rejected::Denied(_)));
+            if let Err(Rejected::Denied(denial)) = admitted {
+                is_denied = true;
+                self.log_denial(*denial, Origin::Transaction);
+            }
         });
         let result = if is_denied {
             Err(CommandError::fixed(

@@ -22,6 +22,7 @@ use super::Caller;
 use super::listing::add_writes;
 use crate::commands::check_channel;
 use crate::connection::{allows, explain};
+use crate::denials::Origin;
 use crate::error::CommandError;
 use crate::query::read;
 use crate::session::{Frontend, Session};
@@ -363,7 +364,7 @@ impl Host {
             && let Err(denied) = allows(frontend, user, command, request)
         {
             let (text, reason, object) = explain(user, command, request, denied);
-            frontend.note_denial(&caller.client, reason, object, &user.name, false);
+            frontend.note_denial(&caller.client, reason, object, &user.name, Origin::Script);
             return Err(CommandError::generic(format!(
                 "ACL failure in script: {text}"
             )));

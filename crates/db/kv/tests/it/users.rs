@@ -99,6 +99,35 @@ async fn users_may_what_their_rules_say() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_log_has_each_denial_with_its_context() {
+    let frontends = Frontends::open().await;
+    let (mut admin, mut ann) = (frontends.connect(), frontends.connect());
+    talk(&mut admin, "ACL SETUSER ann on nopass ~a:* +@all -> +OK");
+    talk(
+        &mut ann,
+        r"
+        AUTH ann any -> +OK
+        KONTIKI.ONCE t SET once 1 -> -NOPERM No permissions to access a key
+        MULTI -> +OK
+        SET a:1 x -> +QUEUED
+    ",
+    );
+    talk(&mut admin, "ACL SETUSER ann resetkeys -> +OK");
+    assert!(ann.line("EXEC").starts_with("-EXECABORT"));
+    let reply = ann.call(&["EVAL", "return redis.call('get', 'scripted')", "0"]);
+    assert!(show(&reply).contains("ACL failure"), "{reply:?}");
+    let log = admin.line("ACL LOG");
+    for entry in [
+        "toplevel $6 object $4 once",
+        "multi $6 object $3 a:1",
+        "lua $6 object $8 scripted",
+    ] {
+        assert!(log.contains(entry), "{entry}: {log}");
+    }
+    frontends.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_default_users_password_is_required_of_every_client() {
     let frontends = Frontends::open().await;
     let (mut admin, mut old) = (frontends.connect(), frontends.connect());
