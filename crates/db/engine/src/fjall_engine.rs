@@ -267,7 +267,7 @@ impl FjallEngine {
     ) -> Result<(), EngineError> {
         let (mut commands, sweep) = self.begin(payload, changes)?;
         if sweep.has_backlog() {
-            return self.run_with_backlog(commands, changes, replies);
+            return self.run_with_backlog((commands, sweep), changes, replies);
         }
         let (wanted, mut limit) = (replies.is_some(), ReplyLimit::default());
         let mut chunk = Vec::with_capacity(WARM_COUNT);
@@ -341,7 +341,7 @@ impl FjallEngine {
     #[cold]
     fn run_with_backlog(
         &self,
-        mut commands: &[u8],
+        (mut commands, mut sweep): (&[u8], Sweep),
         changes: &mut Recording,
         mut replies: Option<&mut Vec<Reply>>,
     ) -> Result<(), EngineError> {
@@ -367,7 +367,9 @@ impl FjallEngine {
                 limit.enforce(replies);
             }
         }
-        Ok(())
+        let state = self.state.write();
+        state.machine.extend_sweep(&mut sweep);
+        self.sweep(state, &mut sweep, changes)
     }
 
     /// Advances the time and removes expired records. Returns the entry's commands, and its
@@ -381,19 +383,30 @@ impl FjallEngine {
         let live = &mut *state;
         live.is_applying = true;
         let commands = live.machine.begin(&live.store, payload)?;
-        loop {
+        self.sweep(state, &mut sweep, changes)?;
+        Ok((commands, sweep))
+    }
+
+    /// Finishes a sweep, letting readers in between.
+    fn sweep(
+        &self,
+        mut state: RwLockWriteGuard<'_, State>,
+        sweep: &mut Sweep,
+        changes: &mut Recording,
+    ) -> Result<(), EngineError> {
+        while !sweep.is_done() {
             let live = &mut *state;
             let mut table = Recorded {
                 table: &mut live.store,
                 changes,
             };
-            let expired = live.machine.sweep(&mut table, &mut sweep)?;
+            let expired = live.machine.sweep(&mut table, sweep)?;
             self.expired.fetch_add(expired as u64, Ordering::Relaxed);
-            if sweep.is_done() {
-                return Ok((commands, sweep));
+            if !sweep.is_done() {
+                RwLockWriteGuard::bump(&mut state);
             }
-            RwLockWriteGuard::bump(&mut state);
         }
+        Ok(())
     }
 
     /// Evicts a few records if memory exceeds its limit.

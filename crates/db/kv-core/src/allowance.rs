@@ -9,27 +9,33 @@
 //! string, or copy or compute a collection, always run alone, and count what they write. `RESTORE`
 //! and the delivery of stream entries count an estimate for each element.
 
+use crate::batch::Rules;
 use crate::limits::CREATED_BYTES_MAX;
 
 /// The bytes that the rest of the current entry may create.
 #[derive(Clone, Copy, Debug, Eq)]
 pub(crate) struct Allowance {
-    /// The entry follows [`crate::batch::Rules::BoundedGrowth`].
-    pub(crate) is_bounded: bool,
+    /// The rules of the entry.
+    pub(crate) rules: Rules,
     bytes: usize,
 }
 
 impl Allowance {
-    pub(crate) const fn new(is_bounded: bool) -> Self {
-        let bytes = match is_bounded {
+    pub(crate) fn new(rules: Rules) -> Self {
+        let bytes = match rules >= Rules::BoundedGrowth {
             true => CREATED_BYTES_MAX,
             false => usize::MAX,
         };
-        Self { is_bounded, bytes }
+        Self { rules, bytes }
     }
 
     pub(crate) const fn bytes(self) -> usize {
         self.bytes
+    }
+
+    /// The bytes that a bounded entry has created so far.
+    pub(crate) const fn spent(self) -> usize {
+        CREATED_BYTES_MAX.saturating_sub(self.bytes)
     }
 
     pub(crate) const fn spend(&mut self, bytes: usize) {
@@ -40,7 +46,7 @@ impl Allowance {
 /// No limit.
 impl Default for Allowance {
     fn default() -> Self {
-        Self::new(false)
+        Self::new(Rules::LATEST)
     }
 }
 

@@ -28,6 +28,7 @@ use crate::lock::Fence;
 use crate::once::RequestName;
 use crate::opcode::{CALL, TRANSACTION};
 use crate::reply::Reply;
+pub use crate::rules::Rules;
 use crate::time::Stamp;
 use crate::transaction::Compare;
 use crate::types::strings::encode_put;
@@ -38,36 +39,6 @@ pub const FORMAT_VERSION: u8 = 1;
 
 /// Added to the rules of an entry that carries a calendar.
 pub const WITH_CALENDAR: u8 = 128;
-/// The first byte of an entry: the version of the rules that its commands follow. See [`Rules`].
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Rules {
-    /// A key that is deleted and recreated restarts at version 1.
-    First = 1,
-    /// Versions never repeat, and transactions are supported.
-    Versions = 2,
-    /// An entry removes a bounded number of expired records: see [`crate::machine::Sweep`].
-    BoundedExpiry = 3,
-    /// An entry creates at most [`crate::limits::CREATED_BYTES_MAX`] beyond its own size, and the
-    /// replies of blocking pops are saved up to [`crate::limits::POP_REPLY_KEPT_BYTES_MAX`].
-    BoundedGrowth = 4,
-}
-
-impl Rules {
-    /// The newest rules that need no feature level.
-    pub const LATEST: Self = Self::Versions;
-
-    /// The rules with this number.
-    #[must_use]
-    pub const fn from_u8(number: u8) -> Option<Self> {
-        match number {
-            1 => Some(Self::First),
-            2 => Some(Self::Versions),
-            3 => Some(Self::BoundedExpiry),
-            4 => Some(Self::BoundedGrowth),
-            _ => None,
-        }
-    }
-}
 
 /// The bytes before the commands of a log entry's payload.
 pub const PAYLOAD_HEADER_BYTES: usize = 9;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::allowance::Allowance;
+use crate::batch::Rules;
 use crate::effects::Effect;
 use crate::lock::Locks;
 use crate::opcode::{Found, Records};
@@ -191,6 +192,10 @@ impl<T: Table> Records for Execution<'_, T> {
 
     fn allowance(&self) -> usize {
         self.allowance.bytes()
+    }
+
+    fn rules(&self) -> Rules {
+        self.allowance.rules
     }
 }
 

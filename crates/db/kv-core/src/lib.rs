@@ -72,6 +72,7 @@ pub mod planted;
 mod properties;
 pub mod reply;
 pub mod restore;
+mod rules;
 pub mod shards;
 pub mod slot;
 mod slot_set;

@@ -268,7 +268,7 @@ impl StateMachine {
         let mut commands = payload;
         let header = take_payload_header(&mut commands).map_err(ApplyError::Decode)?;
         self.time.advance(header.stamp);
-        self.allowance = Allowance::new(header.rules >= Rules::BoundedGrowth);
+        self.allowance = Allowance::new(header.rules);
         if header.rules >= Rules::Versions && self.versions.is_none() {
             let peak = table.version_max().map_err(ApplyError::Table)?;
             self.versions = Some(Versions::since(peak));
@@ -323,6 +323,10 @@ impl StateMachine {
             if let Some(replies) = &mut replies {
                 replies.push(reply);
             }
+        }
+        self.extend_sweep(&mut sweep);
+        while !sweep.is_done() {
+            self.sweep(table, &mut sweep).map_err(ApplyError::Table)?;
         }
         Ok(())
     }

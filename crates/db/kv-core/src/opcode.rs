@@ -164,6 +164,11 @@ pub trait Records {
     fn allowance(&self) -> usize {
         usize::MAX
     }
+
+    /// The rules that commands follow.
+    fn rules(&self) -> crate::batch::Rules {
+        crate::batch::Rules::NEWEST
+    }
 }
 
 /// A fetched record can stand in for storage in a read of that one key.

@@ -4,7 +4,7 @@
 
 use core::cmp::Ordering;
 use core::ops::Range;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use self::Operator::{Difference, Intersection, Union};
 use super::arguments::{at_least, key_count};
@@ -16,6 +16,7 @@ use super::{
     Args, Collection, Direction, Done, Failure, Group, KeySpec, Keyspace, Op, Output, integer, is,
     sets, sorted_sets,
 };
+use crate::batch::Rules;
 use crate::number::parse_f64;
 use crate::value::Kind;
 
@@ -50,6 +51,10 @@ pub(super) const SORTED_SET_OPS: &[Op] = &[
 
 /// The members that are read at a time, between lookups in other inputs.
 const CHUNK_ELEMENTS: u64 = 128;
+
+/// A difference reads the inputs that are this many times smaller than its first, instead of
+/// looking up every member in each of them.
+const SMALL_INPUT_RATIO: u64 = 16;
 
 type Members = Vec<(Vec<u8>, f64)>;
 
@@ -204,13 +209,14 @@ impl Expression {
     }
 
     /// Keeps the members of the first input that all others have, or that none has.
-    fn filter_first(&self, keyspace: &mut Keyspace<'_>) -> Result<Members, Failure> {
+    fn filter_first(&mut self, keyspace: &mut Keyspace<'_>) -> Result<Members, Failure> {
         let (mut kept, mut budget) = (Vec::new(), Budget::default());
+        let excluded = self.take_small_inputs(keyspace, &mut budget)?;
         let ((first, weight), mut start) = (self.inputs[0], 0);
         while start < first.len(keyspace) {
             let chunk = first.read(keyspace, start..start + CHUNK_ELEMENTS, &mut budget)?;
             start += CHUNK_ELEMENTS;
-            for (member, score) in chunk {
+            for (member, score) in chunk.into_iter().filter(|it| !excluded.contains(&it.0)) {
                 let score = zero_if_nan(score * weight);
                 let score = self.test(keyspace, &member, score, &mut budget)?;
                 kept.extend(score.map(|score| (member, score)));
@@ -220,6 +226,28 @@ impl Expression {
             }
         }
         Ok(kept)
+    }
+
+    /// Removes the small inputs of a difference, and returns their members.
+    fn take_small_inputs(
+        &mut self,
+        keyspace: &mut Keyspace<'_>,
+        budget: &mut Budget,
+    ) -> Result<BTreeSet<Vec<u8>>, Failure> {
+        let mut members = BTreeSet::new();
+        if self.operator == Difference && keyspace.rules() >= Rules::BoundedCleanup {
+            let len_max = self.inputs[0].0.len(keyspace) / SMALL_INPUT_RATIO;
+            let small = self
+                .inputs
+                .extract_if(1.., |it| it.0.len(keyspace) <= len_max);
+            let small: Vec<_> = small.collect();
+            for (input, _) in small {
+                budget.spend(input.len(keyspace), 0)?;
+                let read = input.read(keyspace, 0..u64::MAX, budget)?;
+                members.extend(read.into_iter().map(|(member, _)| member));
+            }
+        }
+        Ok(members)
     }
 
     /// The final score of a member of the first input, if it is in the result.

@@ -10,6 +10,7 @@ use super::failure::{Done, Failure};
 use super::keyspace::{Keyspace, Writes};
 use super::op::{Args, KeySpec, Op};
 use super::output::{Output, refusal};
+use crate::batch::Rules;
 use crate::database::split;
 use crate::execution::Execution;
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
@@ -277,5 +278,9 @@ impl<R: Records + ?Sized> Records for Erased<'_, R> {
 
     fn allowance(&self) -> usize {
         self.records.allowance()
+    }
+
+    fn rules(&self) -> Rules {
+        self.records.rules()
     }
 }

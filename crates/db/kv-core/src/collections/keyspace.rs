@@ -17,6 +17,7 @@ use super::head::Head;
 use super::lookahead::Lookahead;
 use super::pages::{Pages, is_reserved};
 use super::tree::Tree;
+use crate::batch::Rules;
 use crate::database::qualify;
 use crate::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::opcode::Records;
@@ -172,6 +173,11 @@ impl<'k> Keyspace<'k> {
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.pages.records.time()
+    }
+
+    /// The rules of the log entry.
+    pub(super) fn rules(&self) -> Rules {
+        self.pages.records.rules()
     }
 
     /// Random numbers that are the same on every replica. The row needs [`super::Op::random`].

@@ -10,7 +10,8 @@
 //!
 //! A large range leaves the order in logarithmic time, but its members are scattered over the
 //! whole index. They are therefore copied to the backlog, and each alarm removes one batch from the
-//! index. While there is a backlog, an index entry counts only if the order confirms it.
+//! index, as do some insertions. While there is a backlog, an index entry counts only if the order
+//! confirms it.
 
 use core::ops::Range;
 
@@ -21,6 +22,7 @@ use super::cursor::{Page, Scan, expect_names, hashed, prefixed};
 use super::lookahead::Lookahead;
 use super::tree::Path;
 use super::{Collection, Direction, Done, Failure, Keyspace, Map};
+use crate::batch::Rules;
 use crate::limits::{
     ALARM_ELEMENTS_MAX, BATCH_BYTES_MAX, COMPACT_ELEMENT_BYTES_MAX, COMPACT_ELEMENTS_MAX,
 };
@@ -86,7 +88,23 @@ impl SortedSet {
         {
             self.build_index(keyspace)?;
         }
-        Ok(())
+        match old {
+            None => self.pace_backlog(keyspace, member),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Removes two batches of the backlog for each batch that insertions of such members could fill.
+    /// Alarms alone run once per log entry, which a busy queue outpaces.
+    fn pace_backlog(self, keyspace: &mut Keyspace<'_>, member: &[u8]) -> Done {
+        if keyspace.len(self.backlog()) == 0 || keyspace.rules() < Rules::BoundedCleanup {
+            return Ok(());
+        }
+        let members = ((BATCH_BYTES_AIM / (member.len() + 1)) as u64).min(ALARM_ELEMENTS_MAX);
+        match self.len(keyspace).is_multiple_of((members / 2).max(1)) {
+            true => self.reduce_backlog(keyspace),
+            false => Ok(()),
+        }
     }
 
     /// Gives a member the score that `resolve` makes of its current one, if any. Returns both.
@@ -359,6 +377,9 @@ impl SortedSet {
             })?;
             if batch.is_empty() {
                 return Err(Failure::CORRUPT);
+            }
+            if keyspace.rules() >= Rules::BoundedCleanup {
+                keyspace.charge(batch.len())?;
             }
             keyspace.insert_at(self.backlog(), keyspace.len(self.backlog()), &[], &batch)?;
         }

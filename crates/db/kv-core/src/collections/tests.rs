@@ -8,6 +8,7 @@ use stdx::Prng;
 
 use super::{Direction, Done, Failure, Keyspace, Map, is_reserved, transact};
 use crate::allowance::Allowance;
+use crate::batch::Rules;
 use crate::execution::Execution;
 use crate::shards::{Shift, ShiftStep};
 use crate::versions::Versions;
@@ -49,7 +50,7 @@ impl Replica {
             time: self.machine.time(),
             versions: &mut self.versions,
             locks: &mut Arc::default(),
-            allowance: &mut Allowance::default(),
+            allowance: &mut Allowance::new(Rules::NEWEST),
             wanted: true,
         };
         let Ok(writes) = transact(&mut execution, &mut work);

@@ -20,6 +20,7 @@ use super::keyspace::Direction;
 use super::lookahead::Lookahead;
 use super::node::{Child, Cut, NODE_ENTRIES_MAX, Node, NodeRef, SEPARATOR_BYTES_MAX, compare};
 use super::pages::{Id, Pages};
+use crate::batch::Rules;
 
 type Element<'e> = Option<(&'e [u8], &'e [u8])>;
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
@@ -280,7 +281,12 @@ impl<'t, 'k> Tree<'t, 'k> {
         cut: Cut,
     ) -> Done {
         let (id, mut pieces, mut page) = (self.id()?, SmallVec::new(), Some(page));
+        let (at, level) = (positions.start, node.view().level());
         node.split(cut, &mut pieces);
+        // A gap between leaves belongs to the right one. If that holds a large element, ascending
+        // insertions before it would each be split off into a page of their own.
+        let joins_left = matches!(&pieces[..], [first, _] if level == 0 && at > 0 && first.view().count() == 1)
+            && self.pages.records.rules() >= Rules::BoundedCleanup;
         for piece in pieces {
             let page = page.take().unwrap_or_else(|| self.allocate());
             let len = piece.view().len();
@@ -288,6 +294,9 @@ impl<'t, 'k> Tree<'t, 'k> {
             parent.set_child(gap, Child { page, len }, piece.view());
             positions = positions.start + 1..positions.start + 1;
             self.pages.write(&id, page, piece);
+        }
+        if joins_left {
+            self.merge(parent, at - 1, level)?;
         }
         Ok(())
     }

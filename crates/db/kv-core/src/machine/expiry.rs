@@ -29,6 +29,10 @@ pub const SWEEP_RECORDS_MIN: usize = 2_048;
 /// writes that set deadlines.
 const BYTES_PER_RECORD: usize = 16;
 
+/// After the commands, it grows by one record for this many bytes that they have created by
+/// copying, so that it frees pages faster than they replace them.
+const CREATED_BYTES_PER_RECORD: usize = 128;
+
 /// The progress of one entry's sweep.
 #[derive(Clone, Copy, Debug)]
 pub struct Sweep {
@@ -93,10 +97,21 @@ impl StateMachine {
             sweep.left = sweep.left.map(|_| 0);
         }
         let count_max = sweep.left.unwrap_or(EXPIRE_CHUNK).min(EXPIRE_CHUNK);
-        let count = self.expire_in_order(table, count_max, sweep.left.is_some())?;
-        sweep.left = sweep.left.map(|left| left - count);
-        sweep.is_done = count < count_max || sweep.has_backlog();
+        let counts_work = self.allowance.rules >= Rules::BoundedCleanup;
+        let (count, cost) =
+            self.expire_in_order(table, count_max, sweep.left.is_some(), counts_work)?;
+        sweep.left = sweep.left.map(|left| left.saturating_sub(cost));
+        sweep.is_done = cost < count_max || sweep.has_backlog();
         Ok(count)
+    }
+
+    /// Resumes a sweep that has a backlog after the entry's commands, if they have earned it more
+    /// budget. Call [`Self::sweep`] again until it is done.
+    pub fn extend_sweep(&self, sweep: &mut Sweep) {
+        let earned = self.allowance.spent() / CREATED_BYTES_PER_RECORD;
+        if self.allowance.rules >= Rules::BoundedCleanup && sweep.has_backlog() && earned > 0 {
+            *sweep = Sweep::at_most(earned);
+        }
     }
 
     /// Expires locks that are due, and drops up to `count_max` expired records. Returns the number
@@ -106,7 +121,7 @@ impl StateMachine {
     ///
     /// When the storage fails.
     pub fn expire<T: Table>(&mut self, table: &mut T, count_max: usize) -> Result<usize, T::Error> {
-        self.expire_in_order(table, count_max, false)
+        Ok(self.expire_in_order(table, count_max, false, false)?.0)
     }
 
     /// Expires the part of the backlog that a command could see, and returns the number of records.
@@ -130,7 +145,7 @@ impl StateMachine {
         let prepares = matches!(command, Command::Part(it) if is_prepare(&it.step));
         let command = part.as_ref().unwrap_or(command);
         if !prepares && needs_all(command) {
-            return self.expire_in_order(table, EXPIRE_CHUNK, true);
+            return Ok(self.expire_in_order(table, EXPIRE_CHUNK, true, false)?.0);
         }
         let (mut keys, mut count) = (Vec::new(), 0);
         command.for_each_key(&mut |key| keys.extend((key.len() <= KEY_BYTES_MAX).then_some(key)));
@@ -143,12 +158,15 @@ impl StateMachine {
         Ok(count)
     }
 
+    /// Returns the number of records and their cost, which includes their pages and fields if
+    /// `counts_work`. It stops once the cost reaches `cost_max`.
     fn expire_in_order<T: Table>(
         &mut self,
         table: &mut T,
-        count_max: usize,
+        cost_max: usize,
         is_bounded: bool,
-    ) -> Result<usize, T::Error> {
+        counts_work: bool,
+    ) -> Result<(usize, usize), T::Error> {
         self.expire_restore(table)?;
         let now_ms = self.time.now_ms();
         while self.locks.next_end().is_some_and(|end| end <= now_ms) {
@@ -156,30 +174,36 @@ impl StateMachine {
                 table.emit(Effect::LockGranted(&passed));
             }
         }
-        let mut count = 0;
-        while count < count_max
+        let (mut count, mut cost) = (0, 0);
+        while cost < cost_max
             && table.has_pages()
             && let Some(key) = table.first_due(now_ms)?
         {
-            self.expire_record(table, &key, is_bounded)?;
+            let work = self.expire_record(table, &key, is_bounded)?;
             count += 1;
+            cost += 1 + if counts_work { work } else { 0 };
         }
         let versions = &mut self.versions;
-        let rest = table.expire(now_ms, count_max - count, &mut |_, slot, version| {
-            if let Some(versions) = versions {
-                versions.removed(slot, version);
-            }
-        })?;
-        Ok(count + rest)
+        let rest = table.expire(
+            now_ms,
+            cost_max.saturating_sub(cost),
+            &mut |_, slot, version| {
+                if let Some(versions) = versions {
+                    versions.removed(slot, version);
+                }
+            },
+        )?;
+        Ok((count + rest, cost + rest))
     }
 
     /// Expires one record that is due, or postpones it while another party may extend its life.
+    /// Returns the work besides the record itself.
     fn expire_record<T: Table>(
         &mut self,
         table: &mut T,
         key: &[u8],
         is_bounded: bool,
-    ) -> Result<(), T::Error> {
+    ) -> Result<usize, T::Error> {
         let (shards, is_restoring) = (self.shards.as_deref(), self.restoring.is_some());
         let is_settled = |key: &[u8], due: Meta| match is_bounded && due.kind != Kind::Page {
             _ if is_restoring => false,
@@ -195,14 +219,15 @@ impl StateMachine {
             allowance: &mut self.allowance,
             wanted: false,
         };
-        if execution.before_expiry(key, &is_settled)? {
-            return Ok(());
+        let prepared = execution.before_expiry(key, &is_settled)?;
+        if !prepared.is_due {
+            return Ok(prepared.work);
         }
         let key = table.key(key);
         if let (Some(version), Some(versions)) = (table.expire_key(key)?, &mut self.versions) {
             versions.removed(T::slot(key), version);
         }
-        Ok(())
+        Ok(prepared.work)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::batch::Rules;
 use crate::command::Command;
 use crate::execution::Execution;
 use crate::limits::{
@@ -35,7 +36,7 @@ impl<T: Table> Execution<'_, T> {
         if let Some(known) = self.known(&key, name.sequence)? {
             return Ok(known);
         }
-        let is_session = name.sequence > 0 && self.allowance.is_bounded;
+        let is_session = name.sequence > 0 && self.allowance.rules >= Rules::BoundedGrowth;
         // A few bytes replace the session's reply, which is how a full group gets room again.
         let releases = is_session
             && matches!(command, Command::DeleteIf { .. })

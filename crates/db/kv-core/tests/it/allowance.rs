@@ -84,6 +84,18 @@ fn a_command_that_exceeds_the_allowance_fails_alone() {
 }
 
 #[test]
+fn the_backlog_of_a_sorted_set_counts() {
+    let refusals = [Rules::BoundedGrowth, Rules::BoundedCleanup].map(|rules| {
+        let mut replica = nearly_spent(rules);
+        for nth in 0..200 {
+            execute(&mut replica, &call(&format!("zadd z 0 more{nth}")));
+        }
+        is_refused(&execute(&mut replica, &call("zremrangebyrank z 0 300")))
+    });
+    assert_eq!(refusals, [false, true]);
+}
+
+#[test]
 fn a_run_is_refused_where_its_commands_would_be() {
     let run = vec![call("xreadgroup GROUP g c COUNT 2 STREAMS x >"); 4];
     let mut alone = nearly_spent(Rules::BoundedGrowth);

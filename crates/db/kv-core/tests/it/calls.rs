@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::BytesMut;
+use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::collections::{Call, Op, Token, is_reserved, tokens};
 use kv_core::opcode::Effect;
 use kv_core::overlay::{OptimisticCommand, Overlay, Source};
@@ -10,7 +11,7 @@ use kv_core::shards::{Shift, ShiftStep};
 use kv_core::view::{self, View};
 use kv_core::{
     Batch, Command, ListPage, ListQuery, MapTable, Meta, Reply, ReplyError, ShardRead, SlotSet,
-    StateMachine, begin_payload, hash_slot,
+    Stamp, StateMachine, begin_payload, hash_slot,
 };
 use stdx::Prng;
 
@@ -29,8 +30,23 @@ pub(crate) struct Replica(pub(crate) StateMachine, pub(crate) MapTable);
 
 impl Replica {
     pub(crate) fn apply(&mut self, command: &Command<'_>, wanted: bool) -> Option<Reply> {
+        self.apply_by(Rules::NEWEST, 1, command, wanted)
+    }
+
+    /// Applies an entry some time after the last one.
+    pub(crate) fn apply_by(
+        &mut self,
+        rules: Rules,
+        after_ms: u64,
+        command: &Command<'_>,
+        wanted: bool,
+    ) -> Option<Reply> {
         let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
-        begin_payload(&mut entry, self.0.now_ms() + 1);
+        let stamp = Stamp {
+            now_ms: self.0.now_ms() + after_ms,
+            calendar_ahead_ms: None,
+        };
+        PayloadHeader { rules, stamp }.encode(&mut entry);
         command.encode(&mut entry);
         let wanted = wanted.then_some(&mut replies);
         self.0.apply_entry(&mut self.1, &entry, wanted).unwrap();

@@ -8,6 +8,7 @@ mod batch;
 mod bounds;
 mod calls;
 mod changes;
+mod cleanup;
 mod codec;
 mod expiry;
 mod lock_world;

@@ -3,6 +3,7 @@
 //! Scripts and slot migration replicate single pages, so nodes of two releases must build the same
 //! trees from the same log. A change of these digests needs a feature level.
 
+use kv_core::batch::Rules;
 use kv_core::layout::put_record;
 use stdx::Prng;
 use xxhash_rust::xxh3::xxh3_64;
@@ -21,14 +22,14 @@ const WORKLOADS: [(&str, &str); 5] = [
     ("xadd x * field #", "xadd x MAXLEN 2# * field #"),
 ];
 
-fn digest(grow: &str, shrink: &str) -> u64 {
+fn digest(rules: Rules, grow: &str, shrink: &str) -> u64 {
     let (mut prng, mut replica) = (Prng::from_seed(29), Replica::default());
     for (patterns, count) in [(grow, 4_000), (shrink, 1_000), (grow, 500)] {
         let patterns: Vec<_> = patterns.split('|').collect();
         for _ in 0..count {
             let parts = prng.choose(&patterns).unwrap().split_inclusive('#');
             let parts = parts.map(|part| part.replace('#', &prng.below(9_000).to_string()));
-            replica.apply(&call(&parts.collect::<String>()), false);
+            replica.apply_by(rules, 1, &call(&parts.collect::<String>()), false);
         }
     }
     assert!(replica.1.0.len() > 10, "{grow}: too few pages");
@@ -41,7 +42,10 @@ fn digest(grow: &str, shrink: &str) -> u64 {
 
 #[test]
 fn the_same_log_builds_the_same_pages_in_every_release() {
-    let digests = WORKLOADS.map(|(grow, shrink)| format!("{:016x}", digest(grow, shrink)));
+    let [digests, newest] = [Rules::Versions, Rules::NEWEST].map(|rules| {
+        WORKLOADS.map(|(grow, shrink)| format!("{:016x}", digest(rules, grow, shrink)))
+    });
+    assert_eq!(digests, newest);
     assert_eq!(
         digests,
         [

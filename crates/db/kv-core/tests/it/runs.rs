@@ -1,11 +1,12 @@
 //! Runs of writes to one collection, against the same commands applied one by one.
 
 use bytes::{Bytes, BytesMut};
+use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::collections::Op;
 use kv_core::opcode::Effect;
 use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{
-    Change, Command, EventFilter, Recorded, Recording, Reply, ReplyError, begin_payload, hash_slot,
+    Change, Command, EventFilter, Recorded, Recording, Reply, ReplyError, Stamp, hash_slot,
 };
 use stdx::Prng;
 
@@ -20,7 +21,15 @@ fn apply(replica: &mut Replica, lines: &[String], uses_runs: bool) -> ((Vec<Repl
         changes: &mut changes,
     };
     let mut entry = BytesMut::new();
-    begin_payload(&mut entry, machine.now_ms() + 1);
+    let stamp = Stamp {
+        now_ms: machine.now_ms() + 1,
+        calendar_ahead_ms: None,
+    };
+    PayloadHeader {
+        rules: Rules::NEWEST,
+        stamp,
+    }
+    .encode(&mut entry);
     machine.apply_entry(&mut table, &entry, None).unwrap();
     let commands: Vec<_> = lines.iter().map(|line| call(line)).collect();
     let (mut replies, mut longest) = (Vec::new(), 0);

@@ -24,6 +24,8 @@ pub enum Feature {
     BoundedExpiry,
     /// Entries that create a bounded amount of data.
     BoundedGrowth,
+    /// Entries that bound the background work of collections.
+    BoundedCleanup,
 }
 
 impl Feature {
@@ -31,7 +33,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::BoundedGrowth.level();
+    pub const LEVEL_MAX: u32 = Self::BoundedCleanup.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -44,6 +46,7 @@ impl Feature {
             Self::ParallelCommit => 6,
             Self::BoundedExpiry => 7,
             Self::BoundedGrowth => 8,
+            Self::BoundedCleanup => 9,
         }
     }
 }

@@ -3,6 +3,7 @@
 use smallvec::SmallVec;
 
 use super::{Event, Key, Keyspace, StringPatch, Value};
+use crate::batch::Rules;
 use crate::changes::Change;
 use crate::collections::buffer::Buffer;
 use crate::collections::failure::{Done, Failure};
@@ -40,7 +41,7 @@ impl<'k> Keyspace<'k> {
         if created_bytes > 0 && created_bytes > self.pages.records.allowance() {
             return Err(Failure::CREATES_TOO_MUCH);
         }
-        let (mut keys, is_run) = (SmallVec::new(), !self.run_writes.is_empty());
+        let (mut keys, is_run) = (SmallVec::<[_; 1]>::new(), !self.run_writes.is_empty());
         for entry in self.entries.iter_mut().filter(|it| it.is_dirty || is_run) {
             let (record, alarm_ms) = match &mut entry.value {
                 Value::Absent => (None, 0),
@@ -61,6 +62,15 @@ impl<'k> Keyspace<'k> {
                 expires_ms: entry.expires_ms,
                 alarm_ms: (alarm_ms != entry.stored_alarm_ms).then_some(alarm_ms),
             });
+        }
+        // A collection that was created and lost again uses up no version, so the key's next one
+        // may get the same id. None of its pages may be left to be freed.
+        let is_unchanged = |it: &KeyWrite| it.stored.is_none() && it.record.is_none();
+        if !keys.is_empty()
+            && keys.iter().all(is_unchanged)
+            && self.rules() >= Rules::BoundedCleanup
+        {
+            self.pages.buffer = Buffer::default();
         }
         Ok(Writes {
             keys,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use stdx::Prng;
 
 use crate::allowance::Allowance;
+use crate::batch::Rules;
 use crate::collections::{Done, Keyspace, Map, is_reserved, transact};
 use crate::execution::Execution;
 use crate::opcode::{Found, Records};
@@ -18,7 +19,7 @@ fn on_map(table: &mut MapTable, mut work: impl FnMut(&mut Keyspace<'_>, Map) -> 
         time: ClusterTime::default(),
         versions: &mut None,
         locks: &mut Arc::default(),
-        allowance: &mut Allowance::default(),
+        allowance: &mut Allowance::new(Rules::NEWEST),
         wanted: true,
     };
     let Ok(writes) = transact(&mut execution, &mut |keyspace| {

@@ -1,0 +1,39 @@
+//! The versions of the rules that log entries follow.
+
+/// The first byte of an entry: the version of the rules that its commands follow.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Rules {
+    /// A key that is deleted and recreated restarts at version 1.
+    First = 1,
+    /// Versions never repeat, and transactions are supported.
+    Versions = 2,
+    /// An entry removes a bounded number of expired records: see [`crate::machine::Sweep`].
+    BoundedExpiry = 3,
+    /// An entry creates at most [`crate::limits::CREATED_BYTES_MAX`] beyond its own size, and the
+    /// replies of blocking pops are saved up to [`crate::limits::POP_REPLY_KEPT_BYTES_MAX`].
+    BoundedGrowth = 4,
+    /// The background work of collections counts against an entry's limits and keeps up with the
+    /// writes that cause it. Differences read their small inputs once.
+    BoundedCleanup = 5,
+}
+
+impl Rules {
+    /// The newest rules that need no feature level.
+    pub const LATEST: Self = Self::Versions;
+
+    /// The rules of the highest feature level, and of commands that run outside the log.
+    pub const NEWEST: Self = Self::BoundedCleanup;
+
+    /// The rules with this number.
+    #[must_use]
+    pub const fn from_u8(number: u8) -> Option<Self> {
+        match number {
+            1 => Some(Self::First),
+            2 => Some(Self::Versions),
+            3 => Some(Self::BoundedExpiry),
+            4 => Some(Self::BoundedGrowth),
+            5 => Some(Self::BoundedCleanup),
+            _ => None,
+        }
+    }
+}
