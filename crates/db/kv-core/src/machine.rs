@@ -95,6 +95,7 @@ impl StateMachine {
     pub(crate) fn at(time: ClusterTime) -> Self {
         Self {
             time,
+            allowance: Allowance::new(Rules::NEWEST),
             ..Self::default()
         }
     }

@@ -135,6 +135,23 @@ fn a_conflict_fails_exactly_the_units_that_share_keys() {
 }
 
 #[test]
+fn a_transaction_creates_no_more_than_a_log_entry_may() {
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
+    let (key, offset, value) = (&b"k"[..], 1 << 20, &b"x"[..]);
+    let steps = [
+        Command::SetRange { key, offset, value },
+        Command::Delete { keys: vec![key] },
+    ];
+    let transaction = kv_core::Transaction {
+        then: steps.into_iter().cycle().take(2 * 1_025).collect(),
+        ..Default::default()
+    };
+    overlay.begin_unit();
+    let reply = overlay.execute(&mut group, &Command::Transaction(transaction.into()));
+    assert!(format!("{reply:?}").contains("more than 1 GiB"));
+}
+
+#[test]
 fn a_page_of_a_changed_collection_is_a_conflict() {
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
     let fields: Vec<_> = (0..200).map(|it| it.to_string()).collect();
