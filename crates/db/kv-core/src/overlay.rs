@@ -15,7 +15,7 @@
 mod commit;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use stdx::Prng;
@@ -216,6 +216,18 @@ impl Overlay {
         let entries = self.entries.iter();
         let written = entries.filter(|it| it.is_dirty && it.anchor.is_none());
         written.map(move |it| (&it.key, kind(it), it.read_version != 0))
+    }
+
+    /// Makes the running unit commit or fail together with all that have written. It must be
+    /// called before a listing shows their writes.
+    pub fn depend_on_writes(&mut self) {
+        let unit = self.units.saturating_sub(1);
+        // The link of a unit to itself records that this was done.
+        if unit > 0 && !self.links.contains(&(unit, unit)) {
+            let written = self.entries.iter().filter(|it| it.is_dirty);
+            let writers: BTreeSet<_> = written.filter_map(|it| it.unit).chain([unit]).collect();
+            (self.links).extend(writers.into_iter().map(|it| (it, unit)));
+        }
     }
 
     /// The item of [`Self::written_keys`] for one key, if it has one.

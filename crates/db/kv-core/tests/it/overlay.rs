@@ -152,6 +152,20 @@ fn a_transaction_creates_no_more_than_a_log_entry_may() {
 }
 
 #[test]
+fn a_unit_that_lists_keys_fails_with_the_writes_that_it_saw() {
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
+    for command in [increment(b"written"), Command::Get { key: b"read" }] {
+        overlay.begin_unit();
+        overlay.execute(&mut group, &command).unwrap();
+    }
+    overlay.begin_unit();
+    overlay.depend_on_writes();
+    group.run(&increment(b"written"));
+    let expected = [(vec![0, 2], false), (vec![1], true)];
+    assert_eq!(group.commit(DATE_MS, &overlay), expected);
+}
+
+#[test]
 fn a_page_of_a_changed_collection_is_a_conflict() {
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
     let fields: Vec<_> = (0..200).map(|it| it.to_string()).collect();

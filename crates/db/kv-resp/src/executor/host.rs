@@ -314,7 +314,8 @@ impl Host {
     /// Lists the committed keys, with the overlay's changes. The commit does not validate this.
     ///
     /// A group that cannot answer stops the work: its error says that nothing was executed.
-    fn list(&self, listing: Listing, name: &str, out: &mut Encoder<'_>) -> Ran {
+    fn list(&mut self, listing: Listing, name: &str, out: &mut Encoder<'_>) -> Ran {
+        self.overlay.depend_on_writes();
         let listing = listing.in_database(self.database);
         let mut walk = listing.walk(SlotSet::all(), Method::Any, random::number());
         let permissions = self.node().frontend.handle.admission().permissions();
