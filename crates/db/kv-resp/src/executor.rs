@@ -93,6 +93,7 @@ impl Frontend {
             expiry_conflicts: 0,
             retried_since: None,
             took: Duration::ZERO,
+            scripts_max: usize::MAX,
         };
         let sender = self.executor.sender()?;
         sender.send(job).await.map_err(|_| STOPPED)?;

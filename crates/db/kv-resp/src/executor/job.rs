@@ -82,6 +82,8 @@ pub(super) struct Job {
     pub(super) retried_since: Option<Instant>,
     /// The duration of its last attempt.
     pub(super) took: Duration,
+    /// The most scripts of a pipeline that the next attempt runs.
+    pub(super) scripts_max: usize,
 }
 
 impl Job {

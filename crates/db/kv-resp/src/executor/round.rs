@@ -135,7 +135,8 @@ impl Rounds {
                 true => next.conflicts > 0,
                 false => next.conflicts <= CONFLICTS_AT_FRONT_MAX,
             };
-            !is_alone && next.with_tokens().is_none() && fits
+            // The reservations of the others would end while a slow job runs.
+            !is_alone && next.with_tokens().is_none() && fits && next.took <= ROUND_TIME_AIM
         };
         while let Some(next) = self.jobs.front()
             && (ran.is_empty() || may_join(next) && !self.is_full())
@@ -144,6 +145,10 @@ impl Rounds {
             let began = Instant::now();
             let result = self.run(frontend, &mut job);
             job.took = began.elapsed();
+            if let (Ok(outcome), true) = (&result, job.took > ROUND_TIME_AIM) {
+                // A slow script ends its pipeline's turn. A retry leaves it to the next job.
+                job.scripts_max = outcome.encoded.len().saturating_sub(1).max(1);
+            }
             ran.push((job, result));
         }
         self.commit(database, &mut ran, &mut reserved);
@@ -298,7 +303,7 @@ impl Rounds {
         let mut outcome = Outcome::default();
         let result = match &job.work {
             Work::Pipeline(caller, requests) => {
-                self.pipeline(frontend, caller, requests, &mut outcome)
+                self.pipeline(frontend, caller, (requests, job.scripts_max), &mut outcome)
             }
             Work::Transaction(caller, requests, watched) => {
                 self.transaction(frontend, caller, (requests, watched), &mut outcome)
@@ -330,7 +335,7 @@ impl Rounds {
         &mut self,
         frontend: &Frontend,
         caller: &Caller,
-        requests: &[u8],
+        (requests, scripts_max): (&[u8], usize),
         outcome: &mut Outcome,
     ) -> Result<(), Stop> {
         let (mut result, mut bytes) = (Ok(()), 0);
@@ -343,7 +348,8 @@ impl Rounds {
                     .messages
                     .append(&mut self.host.borrow_mut().messages);
             });
-            result.is_ok() && bytes < limits::OUTPUT_BYTES_MAX && !self.is_full()
+            let has_room = bytes < limits::OUTPUT_BYTES_MAX && outcome.encoded.len() < scripts_max;
+            result.is_ok() && has_room && !self.is_full()
         });
         result
     }
