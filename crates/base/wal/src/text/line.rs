@@ -154,15 +154,17 @@ impl<'a> Line<'a> {
 
 /// Searches from an invalid line on for evidence that more than `end` bytes were durable.
 ///
-/// Line feeds may be corrupt too, so a durable offset counts wherever its line starts, but only if
-/// it refers to data before itself.
+/// Line feeds may be corrupt too, and an editor may have removed lines or added carriage returns, so
+/// a durable offset counts wherever its line is.
 pub(super) fn find_evidence(content: &[u8], end: usize) -> Option<usize> {
     let mut start = end;
     for line in content[end..].split_inclusive(|&byte| byte == b'\n') {
         let at = start;
         start += line.len();
-        let claim = line.strip_suffix(b"\n").and_then(claim);
-        if claim.is_some_and(|durable| durable > end && durable < start) {
+        let line = line
+            .strip_suffix(b"\r\n")
+            .or_else(|| line.strip_suffix(b"\n"));
+        if line.and_then(claim).is_some_and(|durable| durable > end) {
             return Some(at);
         }
     }

@@ -201,3 +201,25 @@ fn a_damaged_record_is_told_from_a_torn_one_by_what_follows() {
     let base = Base::default();
     assert_eq!(found.groups[&group].base, base);
 }
+
+#[test]
+fn an_edited_text_log_is_refused() {
+    let mut texts = formats().into_iter();
+    let format = texts.find(|it| matches!(it, Format::Text(_))).unwrap();
+    let (disk, state) = small_log(&format, 90);
+    let mut refused = 0;
+    for name in disk.names().iter().filter(|it| it.ends_with("logs.txt")) {
+        let text = String::from_utf8(disk.content(name)).unwrap();
+        let lines: Vec<_> = text.split_inclusive('\n').collect();
+        let without = |nth| [&lines[..nth], &lines[nth + 1..]].concat().concat();
+        for edited in (0..lines.len())
+            .map(without)
+            .chain([text.replace('\n', "\r\n")])
+        {
+            let damaged = disk.crash(CrashPlan::KeepUnsynced);
+            damaged.put(name, edited.as_bytes());
+            refused += u64::from(open_damaged(&damaged, &format, &state, &edited));
+        }
+    }
+    assert!(refused > 5, "{refused}");
+}
