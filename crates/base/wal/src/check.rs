@@ -1,5 +1,6 @@
 //! Read-only verification of a log.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,6 +13,8 @@ use crate::log::{Opened, Vote};
 use crate::open::{open_on, read_identity};
 use crate::options::{Format, Identity, Options};
 use crate::text::PayloadText;
+
+const COPY_RETRIES_MAX: u32 = 8;
 
 /// A summary of an intact log.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -105,10 +108,9 @@ pub fn open_copy(
     if !dir.is_dir() {
         return Err(missing());
     }
-    let real = RealDisk::new(dir).map_err(|source| failed("open", dir, source))?;
+    let real = RealDisk::read_only(dir);
     let found = read_identity(&real)?.ok_or_else(missing)?;
-    let copy = MemoryDisk::at(dir);
-    let bytes = copy_files(&real, &copy, "")?;
+    let (copy, bytes) = copy_steadily(&real)?;
     let mut options = Options::new(found.identity);
     options.special_kinds = special_kinds;
     if &*found.format != Format::Binary.name() {
@@ -119,6 +121,20 @@ pub fn open_copy(
         format: found.format,
         bytes,
     })
+}
+
+/// Copies a log. It starts over a few times if a running node renames or removes a file meanwhile.
+fn copy_steadily(real: &RealDisk) -> Result<(MemoryDisk, u64), OpenError> {
+    let list = || (real.list("")).map_err(|source| failed("list", real.root(), source));
+    let mut retries = 0..COPY_RETRIES_MAX;
+    loop {
+        let (copy, before) = (MemoryDisk::at(real.root()), list()?);
+        let copied = copy_files(real, &copy, "");
+        let is_gone = matches!(&copied, Err(OpenError::Io { source, .. }) if source.kind() == ErrorKind::NotFound);
+        if (!is_gone && list()? == before) || retries.next().is_none() {
+            return Ok((copy, copied?));
+        }
+    }
 }
 
 /// Copies a directory's files, including those in subdirectories. Returns their size.

@@ -44,12 +44,7 @@ pub fn dump(dir: &Path, payloads: &dyn PayloadText, out: &mut dyn Write) -> Resu
     if !dir.is_dir() {
         return Err(missing());
     }
-    let disk = RealDisk::new(dir).map_err(|source| OpenError::Io {
-        action: "open",
-        path: dir.to_path_buf(),
-        source,
-    })?;
-    dump_on(&disk, payloads, out)
+    dump_on(&RealDisk::read_only(dir), payloads, out)
 }
 
 /// Prints the log on any disk.

@@ -23,7 +23,7 @@ enum Look {
     /// Print every record: votes, entries, and the commands in them.
     ///
     /// Nothing is locked or changed, so it works beside a running node, whose newest writes may
-    /// then look unfinished. Corruption is reported in place.
+    /// then look unfinished. Corruption of a binary log is reported in place.
     Dump {
         /// A node's data directory, or the log's directory in it.
         dir: PathBuf,

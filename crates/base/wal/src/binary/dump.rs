@@ -1,6 +1,6 @@
 //! Human-readable dump of segments.
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::sync::Arc;
 
 use super::Failure;
@@ -43,7 +43,12 @@ fn dump_segment(
 ) -> Result<(), DumpError> {
     let path = disk.path(name);
     let fail = |source| OpenError::from(Failure::on("read", path.clone())(source));
-    let file = disk.open(name).map_err(fail)?;
+    let file = match disk.open(name) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return Ok(writeln!(out, "{name}: reclaimed meanwhile")?);
+        }
+        opened => opened.map_err(fail)?,
+    };
     let (header, salt) = match read_header(disk, name, &*file) {
         Ok(found) => found,
         Err(OpenError::Corrupt(error)) => {

@@ -12,6 +12,7 @@ use super::{Disk, DiskFile};
 #[derive(Debug)]
 pub struct RealDisk {
     root: PathBuf,
+    is_read_only: bool,
 }
 
 impl RealDisk {
@@ -24,7 +25,16 @@ impl RealDisk {
         files::make_dir(root)?;
         Ok(Self {
             root: root.to_path_buf(),
+            is_read_only: false,
         })
+    }
+
+    /// A directory whose files are opened without write permission.
+    pub(crate) fn read_only(root: &Path) -> Self {
+        Self {
+            root: root.to_path_buf(),
+            is_read_only: true,
+        }
     }
 }
 
@@ -61,7 +71,11 @@ impl Disk for RealDisk {
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let path = self.path(name);
-        let file = match File::options().read(true).write(true).open(&path) {
+        let file = match File::options()
+            .read(true)
+            .write(!self.is_read_only)
+            .open(&path)
+        {
             // Such a log can still be checked and copied. Writing to it fails at its lock.
             Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => File::open(&path),
             opened => opened,

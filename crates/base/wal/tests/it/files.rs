@@ -633,6 +633,10 @@ spare-0000000000000001.wal: spare segment
     wal::dump_on(&text, &EscapedText, &mut out).unwrap();
     let out = String::from_utf8(out).unwrap();
     assert!(out.contains("group-4/logs.txt:\n  0 1 #1 "), "{out}");
+    opened.log.forget(group).unwrap();
+    let mut out = Vec::new();
+    wal::dump_on(&text, &EscapedText, &mut out).unwrap();
+    assert!(out.ends_with(b"group-4/logs.txt: no such file\n"));
 }
 
 #[test]
