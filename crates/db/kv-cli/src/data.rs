@@ -197,7 +197,7 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
 
 /// Compare and set: store a value only if the key is as expected.
 #[derive(Args, Clone, Debug)]
-#[group(id = "expectation", required = true)]
+#[group(id = "expectation", required = true, multiple = false)]
 pub(crate) struct Expectation {
     /// The key must hold this value
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]

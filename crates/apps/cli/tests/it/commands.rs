@@ -73,6 +73,11 @@ fn every_command_does_what_it_says() {
     shell.check(&["cas", "other", "x", "--expect-absent"], 0, "");
     let (code, _, errors) = shell.run(&["cas", "name", "x"]);
     assert_eq!(code, Some(2), "an expectation is required: {errors}");
+    shell.check(
+        &["cas", "name", "x", "--expect", "Ra", "--expect-absent"],
+        2,
+        "",
+    );
 
     let (code, ..) = shell.run_with_input(&["put", "stdin", "-"], b"two\nlines");
     assert_eq!(code, Some(0));
