@@ -147,12 +147,15 @@ pub(crate) struct ListArgs {
     /// Maximum number of keys
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// Start after this key
+    /// Start after this key, as `--raw` prints it
     #[arg(long, value_name = "KEY")]
     after: Option<String>,
     /// Print keys without values
     #[arg(long)]
     keys_only: bool,
+    /// Do not escape quotation marks, backslashes and bytes outside printable ASCII
+    #[arg(long)]
+    raw: bool,
     /// Read from the node's local state without contacting the leader. May return stale data
     #[arg(long)]
     stale: bool,
@@ -172,6 +175,10 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
         consistency: consistency(args.stale),
     };
     let mut out = io::BufWriter::new(io::stdout().lock());
+    let print = |out: &mut dyn io::Write, bytes: &[u8]| match args.raw {
+        true => out.write_all(bytes),
+        false => write!(out, "{}", bytes.escape_ascii()),
+    };
     while left > 0 {
         listing.limit = Some(u32::try_from(left).unwrap_or(PAGE).min(PAGE));
         let page = client
@@ -179,9 +186,10 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
             .await
             .map_err(|failed| unanswered(&failed))?;
         for (key, value) in &page.entries {
-            write!(out, "{}", key.escape_ascii())?;
+            print(&mut out, key)?;
             if let Some(value) = value {
-                write!(out, "\t{}", value.value.escape_ascii())?;
+                write!(out, "\t")?;
+                print(&mut out, &value.value)?;
             }
             writeln!(out)?;
         }

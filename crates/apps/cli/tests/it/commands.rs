@@ -89,6 +89,7 @@ fn every_command_does_what_it_says() {
         "other\nstdin\n",
     );
     shell.check(&["list", "st"], 0, "stdin\ttwo\\nlines\n");
+    shell.check(&["list", "st", "--raw"], 0, "stdin\ttwo\nlines\n");
     shell.check(&["del", "name", "other", "missing"], 0, "2\n");
     shell.check(&["del", "missing"], 1, "0\n");
     shell.check(&["put", "soon", "gone", "--expire", "-1"], 2, "");
