@@ -89,10 +89,13 @@ pub fn is_broken_pipe(error: &anyhow::Error) -> bool {
 }
 
 fn has_io_error(error: &anyhow::Error, kind: io::ErrorKind) -> bool {
-    let mut causes = error
-        .chain()
-        .filter_map(|it| it.downcast_ref::<io::Error>());
-    causes.any(|cause| cause.kind() == kind)
+    error.chain().any(|cause| {
+        // A JSON error does not give its I/O error as its source.
+        let json = cause
+            .downcast_ref()
+            .and_then(serde_json::Error::io_error_kind);
+        json.or_else(|| cause.downcast_ref().map(io::Error::kind)) == Some(kind)
+    })
 }
 
 #[cfg(test)]
@@ -121,6 +124,12 @@ mod tests {
         let inner = io::Error::other("boom");
         let error = Err::<(), _>(inner).context("it failed: boom").unwrap_err();
         assert_eq!(render(&error), "error: it failed: boom");
+    }
+
+    #[test]
+    fn a_broken_pipe_is_recognized_in_a_json_error() {
+        let error = serde_json::Error::io(io::ErrorKind::BrokenPipe.into());
+        assert!(is_broken_pipe(&error.into()));
     }
 
     #[test]
