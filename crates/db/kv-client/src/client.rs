@@ -394,13 +394,13 @@ impl Client {
 
     /// The status of each configured node, with its address.
     pub async fn status_of_all(&self) -> Vec<(String, Result<StatusResponse, Failed>)> {
-        let mut found = Vec::new();
+        let (mut found, timeout) = (Vec::new(), self.attempt_timeout.min(self.timeout));
         for target in self.channels.all() {
-            let deadline = Instant::now() + self.attempt_timeout;
+            let deadline = Instant::now() + timeout;
             let mut client = AdminClient::new(target.channel.clone());
             let call = timeout_at(
                 deadline,
-                client.status(self.request(&admin_pb::StatusRequest {}, self.attempt_timeout)),
+                client.status(self.request(&admin_pb::StatusRequest {}, timeout)),
             );
             let result = match call.await {
                 Ok(Ok(response)) => Ok(response.into_inner()),
