@@ -13,7 +13,7 @@ use crate::input::{comments, numbers};
 pub(super) const LINES_LOOKED_AT: usize = 200;
 /// The limit on title lines above a table.
 const TITLES_MAX: usize = 10;
-/// A first column that counts up over this many lines is reported as a likely row index.
+/// A column that counts up over this many lines is reported as a likely row index.
 const COUNTED_MIN: usize = 5;
 
 /// A record of the file.
@@ -511,20 +511,33 @@ fn warn(
             line.trim().escape_debug()
         ));
     }
-    let counted: Option<Vec<i64>> = points.iter().map(|row| integer(row.first()?)).collect();
-    let counted = counted.unwrap_or_default();
-    let counts = counted.len() >= COUNTED_MIN && matches!(counted[0], 0 | 1) && follow(&counted);
-    let is_doubtful = take.len() > 1 && take.contains(&0) && reading.columns.is_empty();
-    if is_doubtful && columns.names.first().is_some_and(String::is_empty) {
-        let note = "has no name for its first column; if that is a row index, pass --drop 1";
-        notes.push(note.to_owned());
-    } else if is_doubtful && counts {
-        notes.push(format!(
-            "has row numbers in {}; if they are not a coordinate, leave it out with --drop {}",
-            columns.label(0),
-            columns.handle(0)
+    if take.len() > 1 && reading.columns.is_empty() {
+        notes.extend(
+            take.iter()
+                .find_map(|&at| doubt_about_index(columns, points, at)),
+        );
+    }
+}
+
+/// A note on a coordinate that may be a row index.
+fn doubt_about_index(
+    columns: &Columns<'_>,
+    points: &[Vec<Cow<'_, [u8]>>],
+    at: usize,
+) -> Option<String> {
+    let (label, handle) = (columns.label(at), columns.handle(at));
+    if columns.names.get(at).is_some_and(String::is_empty) {
+        return Some(format!(
+            "has no name for {label}; if that is a row index, pass --drop {handle}"
         ));
     }
+    let counted: Vec<_> = points
+        .iter()
+        .map(|row| integer(row.get(at)?))
+        .collect::<Option<_>>()?;
+    (counted.len() >= COUNTED_MIN && matches!(counted[0], 0 | 1) && follow(&counted)).then(|| {
+        format!("has row numbers in {label}; if they are not a coordinate, leave it out with --drop {handle}")
+    })
 }
 
 #[cfg(test)]
@@ -591,6 +604,18 @@ mod tests {
         check("1 2\t3\n4 5\t6", 0, &[0, 1, 2], "");
         check("1,,\n2,3,4\n5,6,7", 0, &[0, 1, 2], "");
         check("1,2\n3", 0, &[0, 1], "");
+    }
+
+    #[test]
+    fn a_row_index_in_any_column_gets_a_note() {
+        for (text, advice) in [
+            ("a,b,\n1.5,2,0\n3.5,4,1", "--drop 3"),
+            ("a,id\n7,1\n7,2\n7,3\n7,4\n7,5", "--drop id"),
+        ] {
+            let found = look(&lines(text), &Reading::default()).map_err(|wrong| wrong.what);
+            let notes = found.unwrap().unwrap().notes;
+            assert!(notes.iter().any(|it| it.ends_with(advice)), "{notes:?}");
+        }
     }
 
     #[test]
