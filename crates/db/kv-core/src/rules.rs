@@ -13,7 +13,8 @@ pub enum Rules {
     /// replies of blocking pops are saved up to [`crate::limits::POP_REPLY_KEPT_BYTES_MAX`].
     BoundedGrowth = 4,
     /// The background work of collections counts against an entry's limits and keeps up with the
-    /// writes that cause it. Differences read their small inputs once.
+    /// writes that cause it. Differences read their small inputs once. A key does not expire
+    /// while a cross-shard transaction depends on its comparison.
     BoundedCleanup = 5,
 }
 

@@ -124,6 +124,20 @@ pub trait Table {
     /// When the storage can't be written.
     fn put(&mut self, key: Self::Key<'_>, meta: Meta, value: &[u8]) -> Result<(), Self::Error>;
 
+    /// Moves the deadline of a record that is due. Its version stays, so watches are not told.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be written.
+    fn postpone(
+        &mut self,
+        key: Self::Key<'_>,
+        meta: Meta,
+        value: &[u8],
+    ) -> Result<(), Self::Error> {
+        self.put(key, meta, value)
+    }
+
     /// Changes some bytes of an existing string, in place if the table can. `meta` differs from the
     /// record's only in its version.
     ///

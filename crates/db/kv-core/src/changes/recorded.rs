@@ -103,6 +103,12 @@ impl<T: Table> Table for Recorded<'_, T> {
         Ok(())
     }
 
+    fn postpone(&mut self, key: Self::Key<'_>, meta: Meta, value: &[u8]) -> Result<(), T::Error> {
+        self.changes.touch(T::slot(key), T::bytes(key));
+        self.changes.settle(T::bytes(key));
+        self.table.postpone(key, meta, value)
+    }
+
     fn patch(&mut self, key: Self::Key<'_>, meta: Meta, patch: Patch<'_>) -> Result<(), T::Error> {
         self.table.patch(key, meta, patch)?;
         self.changes.touch(T::slot(key), T::bytes(key));

@@ -52,15 +52,18 @@ impl<T: Table> Execution<'_, T> {
     }
 
     /// Prepares the expiry of a record that is due. `is_settled` tells whether the key that owns
-    /// a due record may be written now.
+    /// a due record may be written now. A record without pages is postponed only if a prepared
+    /// transaction has compared it.
     pub(crate) fn before_expiry(
         &mut self,
         key: &[u8],
+        is_compared: bool,
         is_settled: &dyn Fn(&[u8], Meta) -> bool,
     ) -> Result<Prepared, T::Error> {
         let located = self.table.key(key);
         let record = self.table.get(located)?.filter(|it| {
-            it.meta.kind == Kind::Page
+            is_compared && !it.meta.kind.is_hidden()
+                || it.meta.kind == Kind::Page
                 || it.meta.kind.is_collection() && Head::may_have_pages(it.value)
         });
         let Some((meta, value)) = record.map(|it| (it.meta, it.value.to_vec())) else {
@@ -74,7 +77,7 @@ impl<T: Table> Execution<'_, T> {
         if !is_settled(if is_alarm { &value } else { key }, meta) {
             let expires_ms = self.time.now_ms() + POSTPONED_MS;
             self.table
-                .put(located, Meta { expires_ms, ..meta }, &value)?;
+                .postpone(located, Meta { expires_ms, ..meta }, &value)?;
             return Ok(Prepared {
                 is_due: false,
                 work: 0,

@@ -175,8 +175,9 @@ impl StateMachine {
             }
         }
         let (mut count, mut cost) = (0, 0);
+        let has_parts = self.comparing().is_some_and(Shards::has_parts);
         while cost < cost_max
-            && table.has_pages()
+            && (has_parts || table.has_pages())
             && let Some(key) = table.first_due(now_ms)?
         {
             let work = self.expire_record(table, &key, is_bounded)?;
@@ -196,6 +197,12 @@ impl StateMachine {
         Ok((count + rest, cost + rest))
     }
 
+    /// The prepared transactions, if the keys that they have compared must outlive their deadlines.
+    fn comparing(&self) -> Option<&Shards> {
+        let shards = self.shards.as_deref();
+        shards.filter(|_| self.allowance.rules >= Rules::BoundedCleanup)
+    }
+
     /// Expires one record that is due, or postpones it while another party may extend its life.
     /// Returns the work besides the record itself.
     fn expire_record<T: Table>(
@@ -204,6 +211,7 @@ impl StateMachine {
         key: &[u8],
         is_bounded: bool,
     ) -> Result<usize, T::Error> {
+        let is_compared = self.comparing().is_some_and(|it| it.is_compared(key));
         let (shards, is_restoring) = (self.shards.as_deref(), self.restoring.is_some());
         let is_settled = |key: &[u8], due: Meta| match is_bounded && due.kind != Kind::Page {
             _ if is_restoring => false,
@@ -219,7 +227,7 @@ impl StateMachine {
             allowance: &mut self.allowance,
             wanted: false,
         };
-        let prepared = execution.before_expiry(key, &is_settled)?;
+        let prepared = execution.before_expiry(key, is_compared, &is_settled)?;
         if !prepared.is_due {
             return Ok(prepared.work);
         }

@@ -25,7 +25,7 @@ use crate::shards::{EXPIRED_WHILE_FROZEN, HeldPart, Phase, Shift, ShiftStep, Und
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::Table;
-use crate::transaction::Transaction;
+use crate::transaction::{Compare, Transaction};
 use crate::value::Meta;
 use crate::versions::Versions;
 use crate::wire::{
@@ -90,6 +90,8 @@ struct Held {
     since_ms: u64,
     /// The part, encoded.
     part: Box<[u8]>,
+    /// The keys of its comparisons, which [`Shards::keep`] derives from the part.
+    compared: BTreeSet<Box<[u8]>>,
 }
 
 impl Held {
@@ -115,6 +117,16 @@ impl Shards {
     /// Whether no migration is in flight and no transaction is prepared.
     pub(super) fn is_quiet(&self) -> bool {
         self.in_flight.is_empty() && self.parts.is_empty()
+    }
+
+    pub(super) fn has_parts(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
+    /// Whether a prepared transaction depends on a comparison of this key.
+    pub(super) fn is_compared(&self, key: &[u8]) -> bool {
+        self.refusal_of(key) == Some(ReplyError::Held)
+            && self.parts.values().any(|it| it.compared.contains(key))
     }
 
     /// The prepared part of a transaction.
@@ -266,6 +278,7 @@ impl Shards {
                 slot,
                 since_ms,
                 part: part.into(),
+                compared: BTreeSet::new(),
             };
             let decoded = take_transaction(&mut &*part)?;
             shards.keep(id, held, &decoded, None);
@@ -273,7 +286,10 @@ impl Shards {
         Ok(shards)
     }
 
-    fn keep(&mut self, id: &[u8], held: Held, part: &Transaction<'_>, lock: Option<SlotLock>) {
+    fn keep(&mut self, id: &[u8], mut held: Held, part: &Transaction<'_>, lock: Option<SlotLock>) {
+        let compares = part.compares.iter();
+        let compares = compares.filter(|it| **it != Compare::anchor(it.key));
+        held.compared = compares.map(|it| it.key.into()).collect();
         for_each_unlocked_key(part, lock.as_ref(), |key| {
             self.keys.insert(key.into());
         });

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use kv_core::batch::Rules;
 use kv_core::collections::{Call, Op, Token, is_reserved, tokens};
 use kv_core::machine::SWEEP_RECORDS_MIN;
-use kv_core::{Command, Reply};
+use kv_core::shards::{Decision, PartStep};
+use kv_core::{
+    Command, Compare, Deadline, Expiry, Part, Put, Reply, SlotSet, Transaction, hash_slot,
+};
 
 use crate::calls::{Replica, call};
 
@@ -60,6 +63,56 @@ fn a_restore_that_has_expired_leaves_the_next_collection_intact() {
         bulks(&run(&mut replica, rules, "lrange k 0 -1")) == [item.into_bytes()]
     });
     assert_eq!(survives, [false, true]);
+}
+
+#[test]
+fn a_key_does_not_expire_between_prepare_and_commit() {
+    let run = |rules, slots| {
+        let (mut replica, key) = (Replica::default(), &b"stock"[..]);
+        let mut apply = |after_ms, it| replica.apply_by(rules, after_ms, &it, true).unwrap();
+        let part = |step| Command::Part(Box::new(Part { id: b"t", step }));
+        let expiry = Expiry::Set(Deadline::After(10));
+        apply(
+            1,
+            Command::Put(Put {
+                expiry,
+                ..Put::new(key, b"5")
+            }),
+        );
+        let transaction = Transaction {
+            compares: vec![Compare::version(key, 1)],
+            then: vec![Command::Increment { key, by: -1 }],
+            ..Transaction::default()
+        };
+        let (decider, slot, keep_ms) = (0, hash_slot(key), 1);
+        let hold = PartStep::Prepare {
+            decider,
+            slots,
+            request: b"",
+            part: transaction.into(),
+        };
+        assert_eq!(apply(1, part(hold)), Reply::Integer(1));
+        apply(500, Command::Tick);
+        let decision = Decision::Then;
+        let Reply::Transaction(done) = apply(
+            500,
+            part(PartStep::Finish {
+                slot,
+                decision,
+                keep_ms,
+            }),
+        ) else {
+            panic!("it was prepared");
+        };
+        apply(100, Command::Tick);
+        (done.replies[0].clone(), replica.1.0.contains_key(key))
+    };
+    let values = BOTH.map(|rules| run(rules, SlotSet::default()));
+    assert_eq!(values[1], run(Rules::BoundedCleanup, SlotSet::all()));
+    assert_eq!(
+        values,
+        [(Reply::Integer(-1), true), (Reply::Integer(4), false)]
+    );
 }
 
 #[test]

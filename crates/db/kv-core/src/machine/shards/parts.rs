@@ -1,5 +1,7 @@
 //! A participant in two-phase commit: prepares a part, records decisions, commits or aborts.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
 
 use super::slot_lock::{Scoped, SlotLock};
@@ -127,6 +129,7 @@ impl StateMachine {
                 slot,
                 since_ms,
                 part: encoded[..].into(),
+                compared: BTreeSet::new(),
             };
             shards.keep(id, held, part, lock);
         }
