@@ -506,9 +506,9 @@ impl Client {
         if request.once().is_some() {
             return self.attempt_write(request, Repeat::Always, call).await;
         }
-        let session = self.sessions.take();
-        *request.once() = Some(session.name());
         let key = request.first_key();
+        let session = self.sessions.take(&key);
+        *request.once() = Some(session.name());
         let sent = self.send(request, Repeat::Always, call).await;
         // The session's next write lets the cluster discard this write's saved reply, and a
         // duplicate that arrived after that would be executed. So if one may be in flight, the

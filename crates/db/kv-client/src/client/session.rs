@@ -2,18 +2,29 @@
 //!
 //! A server session accepts one write at a time, so a client has one session per write in flight.
 //! Each write takes an idle session or starts one, and returns it when its outcome is known.
+//!
+//! A write discards the session's previous reply only if that is in the same group. Groups own
+//! ranges of slots, so a client with many sessions keeps each within one range.
 
 use core::sync::atomic::{AtomicU32, Ordering};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kv_core::{SLOT_COUNT, hash_slot};
 use kv_proto::kv::v1 as pb;
 use parking_lot::Mutex;
 
-/// The most idle sessions that are kept. Further ones are left to expire.
+/// The most idle sessions that are kept for one range. Further ones are left to expire.
 const FREE_MAX: usize = 1_024;
+
+/// The number of ranges of slots.
+const RANGES: u16 = 64;
+
+/// A client with no more sessions uses them for any range, so that it has few saved replies.
+const SHARED_MAX: u32 = 16;
 
 /// A request that can carry an idempotency key.
 pub(super) trait Write: Clone {
@@ -34,7 +45,8 @@ struct Inner {
     /// The prefix of all its session ids, unique to this client.
     id: Bytes,
     begun: AtomicU32,
-    free: Mutex<Vec<Session>>,
+    /// The idle sessions of each range.
+    free: Mutex<BTreeMap<u16, Vec<Session>>>,
 }
 
 /// One session, with the idempotency key of its next write.
@@ -50,9 +62,14 @@ impl Sessions {
         }))
     }
 
-    /// Takes an idle session, or starts one.
-    pub(super) fn take(&self) -> Session {
-        let free = self.0.free.lock().pop();
+    /// Takes an idle session for a write to `key`, or starts one.
+    pub(super) fn take(&self, key: &[u8]) -> Session {
+        let free = self
+            .0
+            .free
+            .lock()
+            .get_mut(&self.range_of(key))
+            .and_then(Vec::pop);
         if let Some(session) = free {
             return session;
         }
@@ -68,10 +85,19 @@ impl Sessions {
     /// Returns a session to the pool. Its write, to `key`, was sent once and has a known outcome.
     pub(super) fn give_back(&self, mut session: Session, key: Bytes) {
         session.0.sequence += 1;
+        let range = self.range_of(&key);
         session.0.previous_key = key;
-        let mut free = self.0.free.lock();
+        let mut ranges = self.0.free.lock();
+        let free = ranges.entry(range).or_default();
         if free.len() < FREE_MAX {
             free.push(session);
+        }
+    }
+
+    fn range_of(&self, key: &[u8]) -> u16 {
+        match self.0.begun.load(Ordering::Relaxed) > SHARED_MAX {
+            true => hash_slot(key) / (SLOT_COUNT / RANGES),
+            false => 0,
         }
     }
 }
@@ -139,4 +165,33 @@ fn first_key_of_txn(request: &pb::TxnRequest) -> Option<Bytes> {
     let compared = request.compare.first().map(|compare| compare.key.clone());
     let operations = request.success.iter().chain(&request.failure);
     compared.or_else(|| operations.into_iter().find_map(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writes `count` keys at a time. Returns the sessions begun, and the writes that changed range.
+    fn write_concurrently(count: u32) -> (u32, usize) {
+        let (sessions, mut changes) = (Sessions::new(), 0);
+        let range = |key: &[u8]| hash_slot(key) / (SLOT_COUNT / RANGES);
+        for round in 0..100 {
+            let keys = (0..count).map(|nth| Bytes::from(format!("{round}:{nth}")));
+            let taken: Vec<_> = keys.map(|key| (sessions.take(&key), key)).collect();
+            for (session, key) in taken {
+                let once = session.name();
+                changes +=
+                    usize::from(once.sequence > 1 && range(&once.previous_key) != range(&key));
+                sessions.give_back(session, key);
+            }
+        }
+        (sessions.0.begun.load(Ordering::Relaxed), changes)
+    }
+
+    #[test]
+    fn only_a_busy_client_keeps_its_sessions_within_ranges_of_slots() {
+        assert_eq!(write_concurrently(SHARED_MAX).0, SHARED_MAX);
+        let (begun, changes) = write_concurrently(100);
+        assert!(begun < 1_000 && changes == 0, "{begun} {changes}");
+    }
 }
