@@ -2,10 +2,14 @@
 //!
 //! Each is one log entry that visits every key of every database, and the nodes apply nothing else
 //! meanwhile. So beyond [`ATOMIC_KEYS_MAX`] keys, `FLUSHDB` deletes in batches, and whatever must
-//! be atomic is refused.
+//! be atomic is refused. So is a `SWAPDB` whose strings would not fit the memory.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use kv_core::database::{Counts, qualify_pattern, split};
-use kv_core::{Batch, Command, DatabaseCommand, ListPage, Reply};
+use kv_core::limits::CREATED_BYTES_MAX;
+use kv_core::{Batch, Command, DatabaseCommand, Reply, StringCommand, Transaction};
 use kv_node::api::Database;
 
 use crate::error::{CommandError, FromNode as _};
@@ -15,19 +19,82 @@ use crate::query::read;
 /// The most keys, in all databases together, that one log entry may visit.
 const ATOMIC_KEYS_MAX: i64 = 50_000;
 
-/// The keys that one step of a large `FLUSHDB` examines.
-const FLUSH_STEP_KEYS: u64 = 4_096;
+/// The keys that one step of a scan examines.
+const SCAN_STEP_KEYS: u64 = 4_096;
 
 const TOO_MANY_KEYS: CommandError = CommandError::fixed(
     "ERR SWAPDB, and FLUSHDB in a transaction or with a token, are limited to 50,000 keys in all \
      databases together; nothing was written",
 );
 
+const TOO_MANY_BYTES: CommandError =
+    CommandError::fixed("ERR SWAPDB is limited to 1 GiB of strings; nothing was written");
+
+/// The strings whose lengths one read asks for. It may have to fetch them from disk.
+const MEASURED_KEYS_MAX: usize = 64;
+
 /// Refuses a transaction whose `FLUSHDB` or `SWAPDB` would take too long.
 pub(crate) async fn check_transaction(
     database: &Database,
     commands: &Batch,
 ) -> Result<(), CommandError> {
+    check_keys(database, commands).await?;
+    check_bytes(database, commands).await
+}
+
+/// Refuses swaps whose strings exceed what a log entry may create: all of them are rewritten, and
+/// stay in memory until it ends.
+async fn check_bytes(database: &Database, commands: &Batch) -> Result<(), CommandError> {
+    // The databases whose present keys are swapped, and those that are flushed before that.
+    let (mut swapped, mut flushed) = (BTreeSet::new(), BTreeSet::new());
+    for (mut command, _) in commands.each() {
+        match *command.unwrapped() {
+            Command::Clear => break,
+            Command::Database(DatabaseCommand::Flush(number)) => flushed.extend([number]),
+            Command::Database(DatabaseCommand::Swap(a, b)) if a != b => {
+                swapped.extend([a, b].into_iter().filter(|it| !flushed.contains(it)));
+            }
+            _ => {}
+        }
+    }
+    let mut bytes = 0;
+    for number in swapped {
+        let mut cursor = (count(database, Some(number)).await? > 0).then_some(0);
+        while let Some(from) = cursor {
+            let (next, keys) = scan(database, number, from).await?;
+            for keys in keys.chunks(MEASURED_KEYS_MAX) {
+                bytes += string_bytes(database, keys).await?;
+                if bytes > CREATED_BYTES_MAX {
+                    return Err(TOO_MANY_BYTES);
+                }
+            }
+            cursor = Some(next).filter(|it| *it != 0);
+        }
+    }
+    Ok(())
+}
+
+/// The total length of the strings among some keys.
+async fn string_bytes(database: &Database, keys: &[Bytes]) -> Result<usize, CommandError> {
+    let lengths = keys
+        .iter()
+        .map(|key| Command::String(StringCommand::Length { key }));
+    let lengths = Command::Transaction(Box::new(Transaction {
+        then: lengths.collect(),
+        ..Transaction::default()
+    }));
+    let length = |reply: &Reply| match reply {
+        Reply::Integer(length) => usize::try_from(*length).ok(),
+        _ => None,
+    };
+    match read(database, &lengths, None).await? {
+        Reply::Transaction(done) => Ok(done.replies.iter().filter_map(length).sum()),
+        Reply::Error(error) => Err(CommandError::of_reply(error, "swapdb")),
+        _ => Err(CommandError::NO_REPLY),
+    }
+}
+
+async fn check_keys(database: &Database, commands: &Batch) -> Result<(), CommandError> {
     let changes = i64::try_from(changes_in(commands).len()).unwrap_or(i64::MAX);
     if count(database, None).await?.saturating_mul(changes) <= ATOMIC_KEYS_MAX {
         return Ok(());
@@ -58,6 +125,10 @@ fn visited_keys(mut counts: Counts, commands: &Batch) -> u64 {
                 counts.swap(a, b);
                 a != b && counts[a] + counts[b] > 0
             }
+            Command::Clear => {
+                counts = Counts::default();
+                false
+            }
             other if other.is_read_only() => false,
             other => {
                 other.for_each_key(&mut |key| {
@@ -82,15 +153,15 @@ pub(crate) async fn run_if_large(
         return Ok(None);
     };
     if !is_too_slow(database, command).await? {
-        return Ok(None);
+        return check_bytes(database, batch).await.map(|()| None);
     }
     let (DatabaseCommand::Flush(number), false) = (command, has_token) else {
         return Err(TOO_MANY_KEYS);
     };
-    let (mut cursor, pattern) = (0, qualify_pattern(number, b"*"));
+    let mut cursor = 0;
     loop {
         // Every other error would promise that nothing was deleted.
-        let step = flush_step(database, (number, &pattern), cursor).await;
+        let step = flush_step(database, number, cursor).await;
         cursor = step.map_err(|_| CommandError::UNKNOWN)?;
         if cursor == 0 {
             return Ok(Some(Reply::Ok));
@@ -140,38 +211,47 @@ async fn count(database: &Database, number: Option<u8>) -> Result<i64, CommandEr
     }
 }
 
-/// Deletes the keys that one step of a scan finds, and returns the next cursor.
-async fn flush_step(
+/// One step of a scan of a database: the next cursor and the keys.
+async fn scan(
     database: &Database,
-    (number, pattern): (u8, &[u8]),
+    number: u8,
     cursor: u64,
-) -> Result<u64, CommandError> {
+) -> Result<(u64, Vec<Bytes>), CommandError> {
     let scan = Command::Scan {
         cursor,
-        count: FLUSH_STEP_KEYS,
-        pattern,
+        count: SCAN_STEP_KEYS,
+        pattern: &qualify_pattern(number, b"*"),
     };
-    let Reply::Transaction(done) = read(database, &scan, None).await? else {
-        return Err(CommandError::NO_REPLY);
+    let done = match read(database, &scan, None).await? {
+        Reply::Transaction(done) => done,
+        Reply::Error(error) => return Err(CommandError::of_reply(error, "scan")),
+        _ => return Err(CommandError::NO_REPLY),
     };
     let [Reply::Version(next), Reply::Listing(page)] = &done.replies[..] else {
         return Err(CommandError::NO_REPLY);
     };
-    for batch in deletions(page, number) {
+    let keys = page.items.iter().map(|it| it.key.clone());
+    Ok((*next, keys.filter(|key| split(key).0 == number).collect()))
+}
+
+/// Deletes the keys that one step of a scan finds, and returns the next cursor.
+async fn flush_step(database: &Database, number: u8, cursor: u64) -> Result<u64, CommandError> {
+    let (next, keys) = scan(database, number, cursor).await?;
+    for batch in deletions(&keys) {
         let replies = database.execute(batch).await;
         let replies = replies.map_err(CommandError::of_execute)?;
         if replies.iter().any(|it| matches!(it, Reply::Error(_))) {
             return Err(CommandError::UNKNOWN);
         }
     }
-    Ok(*next)
+    Ok(next)
 }
 
-/// One command per key of a database, so that none spans groups.
-fn deletions(page: &ListPage, number: u8) -> Vec<Batch> {
+/// One command per key, so that none spans groups.
+fn deletions(keys: &[Bytes]) -> Vec<Batch> {
     let (mut batches, mut batch) = (Vec::new(), Batch::new());
-    for item in page.items.iter().filter(|it| split(&it.key).0 == number) {
-        let keys = vec![&item.key[..]];
+    for key in keys {
+        let keys = vec![&key[..]];
         batch.push(&Command::Delete { keys });
         if batch.len() == limits::BATCH_COMMANDS_MAX
             || batch.bytes().len() >= limits::BATCH_BYTES_AIM
