@@ -6,6 +6,8 @@ use std::io::{self, BufReader, Read};
 
 use serde::{Deserialize, Serialize};
 
+use crate::storage::StorageError;
+
 /// A compression format.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -240,6 +242,9 @@ impl Read for Decompressed {
             let format = name(self.compression);
             match error.kind() {
                 io::ErrorKind::Interrupted => error,
+                // The source failed, so a retry may succeed.
+                _ if error.raw_os_error().is_some() => error,
+                _ if matches!(error.get_ref(), Some(it) if it.is::<StorageError>()) => error,
                 io::ErrorKind::UnexpectedEof => {
                     let text = format!("it is truncated: the {format} stream ends early");
                     io::Error::new(io::ErrorKind::UnexpectedEof, text)
@@ -253,6 +258,18 @@ impl Read for Decompressed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_of_the_source_is_not_taken_for_corruption() {
+        for format in [Compression::Gzip, Compression::Lz4, Compression::Bzip2] {
+            let directory = Box::new(std::fs::File::open("/").unwrap());
+            let error = unpack(format, directory)
+                .unwrap()
+                .read(&mut [0])
+                .unwrap_err();
+            assert!(error.raw_os_error().is_some(), "{format:?}: {error}");
+        }
+    }
 
     #[test]
     fn formats_are_recognised_by_their_magic_numbers() {
