@@ -227,7 +227,10 @@ fn decompress_zstd(mut compressed: BufReader<Box<dyn Read>>) -> io::Result<Box<d
     if io::BufRead::fill_buf(&mut compressed)?.is_empty() {
         return Ok(Box::new(io::empty()));
     }
-    Ok(Box::new(zstd::Decoder::with_buffer(compressed)?))
+    let mut decoder = zstd::Decoder::with_buffer(compressed)?;
+    // The largest window that `zstd --long` writes.
+    decoder.window_log_max(31)?;
+    Ok(Box::new(decoder))
 }
 
 /// A decompressing reader that adds context to its errors.

@@ -190,6 +190,12 @@ impl Look {
         match encoding {
             Encoding::Bytes => Self::known(Writing::Plain, 0),
             Encoding::Named(CodePage(table)) if table == UTF_8 => Self::known(Writing::Plain, mark),
+            // The label `utf-16` means little-endian, unless a byte order mark says otherwise.
+            Encoding::Named(CodePage(table))
+                if table == UTF_16LE && head.starts_with(b"\xfe\xff") =>
+            {
+                Self::known(Writing::Wide(CodePage(UTF_16BE)), 0)
+            }
             Encoding::Named(page) => Self::known(page.writing(), 0),
             Encoding::Auto if mark > 0 => Self::known(Writing::Plain, mark),
             // The decoder strips these byte order marks itself.
@@ -317,6 +323,12 @@ mod tests {
             }
         };
         String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    #[test]
+    fn a_byte_order_mark_settles_the_order_of_utf_16() {
+        let named = Encoding::Named(CodePage(UTF_16LE));
+        assert_eq!(text_of(b"\xfe\xff\0a\0\n", named), "a\n");
     }
 
     #[test]
