@@ -1,8 +1,9 @@
 //! Inputs in object stores: `s3://bucket/key`, `gs://bucket/key`, `az://container/key`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
@@ -14,6 +15,9 @@ use {crate::objects::fetch, bytes::Bytes};
 use crate::error::InputError;
 use crate::objects::{self, ObjectReader, Pending, Version};
 use crate::storage::{StorageError, explain, explained};
+
+/// After this time a client is replaced, so that a rewritten credentials file takes effect.
+const CLIENT_KEPT: Duration = Duration::from_secs(60);
 
 /// The objects that a URL names, with their lengths, in the order of their names: one object, all
 /// under a prefix, or those that match a pattern.
@@ -166,7 +170,7 @@ pub(super) struct Windows {
     len: u64,
     version: Version,
     /// An LRU cache of windows by number; the most recent is last.
-    kept: std::sync::Mutex<std::collections::VecDeque<(u64, Bytes)>>,
+    kept: Mutex<std::collections::VecDeque<(u64, Bytes)>>,
 }
 
 #[cfg(feature = "parquet")]
@@ -185,7 +189,7 @@ impl Windows {
             path: parse(location, key)?,
             len,
             version: Version::new(Some(len)),
-            kept: std::sync::Mutex::default(),
+            kept: Mutex::default(),
         })
     }
 
@@ -200,10 +204,7 @@ impl Windows {
         }
         let number = start / Self::BYTES;
         // No update can be left incomplete, so poisoning is harmless.
-        let mut kept = self
-            .kept
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let found = kept.iter().position(|(known, _)| *known == number);
         let window = match found.and_then(|at| kept.remove(at)) {
             Some((_, bytes)) => bytes,
@@ -254,8 +255,18 @@ fn parse(location: &str, key: &str) -> Result<Path, InputError> {
     Path::parse(key).map_err(|error| InputError::io(location, io::Error::other(error)))
 }
 
+/// A client for a bucket. It is reused for a while, with its connections and temporary credentials.
 fn connect(base: &str) -> Result<Arc<dyn ObjectStore>, InputError> {
-    objects::connect(base, &[]).map_err(|reason| unsupported(base, reason))
+    type Client = (Instant, Arc<dyn ObjectStore>);
+    static CLIENTS: Mutex<BTreeMap<String, Client>> = Mutex::new(BTreeMap::new());
+    let mut clients = CLIENTS.lock().unwrap_or_else(PoisonError::into_inner);
+    clients.retain(|_, (since, _)| since.elapsed() < CLIENT_KEPT);
+    if let Some((_, store)) = clients.get(base) {
+        return Ok(Arc::clone(store));
+    }
+    let store = objects::connect(base, &[]).map_err(|reason| unsupported(base, reason))?;
+    clients.insert(base.to_owned(), (Instant::now(), Arc::clone(&store)));
+    Ok(store)
 }
 
 fn runtime(location: &str) -> Result<&'static Runtime, InputError> {

@@ -23,7 +23,8 @@ const METADATA_HOSTS: [&str; 3] = [
 pub fn explain(location: &str, error: &Error) -> StorageError {
     let text = error.to_string();
     let location = location.to_owned();
-    if METADATA_HOSTS.iter().any(|host| text.contains(host)) {
+    let is_throttled = text.contains(&format!("{STATUS}429"));
+    if METADATA_HOSTS.iter().any(|host| text.contains(host)) && !is_throttled {
         let reason = "the environment names no credentials, and this machine has none".to_owned();
         return StorageError::Refused { location, reason };
     }
