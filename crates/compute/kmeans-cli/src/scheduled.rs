@@ -23,7 +23,7 @@ pub(super) fn adapt(args: &mut RunArgs) -> Result<()> {
         .iter_mut()
         .filter(|it| *it != "-" && !it.contains("://"))
     {
-        *input = std::path::absolute(&*input)?.display().to_string();
+        *input = mapreduce_data::absolute_input(input)?.display().to_string();
     }
     Ok(())
 }

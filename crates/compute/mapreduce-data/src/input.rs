@@ -20,7 +20,7 @@ pub use encoding::{CodePage, Encoding, UnknownEncoding, decode};
 pub(crate) use hive::partitions;
 pub use numbers::{NextList, NumberGroup, NumberTable, Table, TableColumn, VisitTexts};
 pub(crate) use packing::unpack;
-pub use plan::{Found, find_inputs, len_now};
+pub use plan::{Found, absolute_input, find_inputs, len_now};
 pub(crate) use plan::{cut_text, plan, plan_in_waves};
 pub(crate) use records::start as record_start;
 pub use source::open_range;

@@ -59,8 +59,8 @@ pub use function::{
 };
 pub use input::{
     Block, CodePage, Contents, Encoding, Found, NextList, NumberGroup, NumberTable, Place, Reader,
-    Table, TableColumn, UnknownEncoding, VisitTexts, decode, find_inputs, find_record,
-    group_splits, input_digest, len_now, open_range, read_columns_like, read_contents,
+    Table, TableColumn, UnknownEncoding, VisitTexts, absolute_input, decode, find_inputs,
+    find_record, group_splits, input_digest, len_now, open_range, read_columns_like, read_contents,
     read_contents_like,
 };
 pub use progress::{Cancel, Progress, ProgressSnapshot};

@@ -186,9 +186,10 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
             let shown = error.path().display().to_string();
             InputError::io(&shown, error.into())
         })?;
+        let is_named = |name| location.split('/').any(|part| part.starts_with(name));
         let is_metadata = METADATA
             .iter()
-            .any(|name| !location.contains(name) && path.iter().any(|part| part == *name));
+            .any(|name| !is_named(*name) && path.iter().any(|part| part == *name));
         if path.is_file() && !is_metadata && !is_hidden(&path, location) {
             add(input, &path, found)?;
         }
@@ -197,6 +198,21 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
         return Err(missing());
     }
     Ok(())
+}
+
+/// Makes a local input absolute. For a pattern, the wildcards in the current directory's own name
+/// are escaped.
+///
+/// # Errors
+///
+/// If the input is empty, or the current directory is gone.
+pub fn absolute_input(input: &str) -> io::Result<std::path::PathBuf> {
+    let path = Path::new(input);
+    if path.is_absolute() || !input.contains(['*', '?', '[']) || path.exists() {
+        return std::path::absolute(path);
+    }
+    let directory = glob::Pattern::escape(&std::env::current_dir()?.to_string_lossy());
+    std::path::absolute(Path::new(&directory).join(path))
 }
 
 /// As in a shell, a name that starts with a dot is matched only by a pattern that does.

@@ -325,7 +325,9 @@ fn locate_input(input: &str) -> Result<String, Error> {
         ))
         .hint("save the data to a file first"));
     }
-    located(input)
+    let local = mapreduce_data::absolute_input(input).ok();
+    let local = local.filter(|_| !input.contains("://"));
+    located(local.as_deref().and_then(Path::to_str).unwrap_or(input))
 }
 
 /// Makes an input or output path absolute; URLs are unchanged.
