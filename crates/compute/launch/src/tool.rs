@@ -17,19 +17,26 @@ pub(crate) async fn call(
     args: &[String],
     input: &str,
 ) -> Result<String, LaunchError> {
-    run(Command::new(program), program, args, input).await
+    // Slurm passes the environment on, and these variables configure a standalone worker.
+    let command = without_variables(program, "KONTIKI_MR_WORKER_");
+    run(command, program, args, input).await
 }
 
 /// Runs a Slurm command without the user's defaults for it. A filter such as `SQUEUE_PARTITION`
 /// would hide the workers, which would then be submitted again and again.
 pub(crate) async fn call_unfiltered(program: &str, args: &[String]) -> Result<String, LaunchError> {
-    let (mut command, prefix) = (Command::new(program), program.to_uppercase() + "_");
+    let command = without_variables(program, &(program.to_uppercase() + "_"));
+    run(command, program, args, "").await
+}
+
+fn without_variables(program: &str, prefix: &str) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(prefix.as_bytes()) {
             command.env_remove(name);
         }
     }
-    run(command, program, args, "").await
+    command
 }
 
 async fn run(

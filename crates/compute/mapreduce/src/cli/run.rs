@@ -136,8 +136,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         code = &mut job => code,
         signal = signals.next() => {
             ask.send_replace(Some(signal));
-            // The parent-death signal is sent again for each of the parent's threads (prctl(2)).
-            let again = async { while signals.next().await == "SIGTERM" && args.stop_with_parent {} };
+            let again = async { while is_repeated(signals.next().await, args.stop_with_parent) {} };
             tokio::select! {
                 code = &mut job => code,
                 () = again => Err(Error::new("interrupted twice: the job was left as it is")
@@ -145,6 +144,12 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
             }
         }
     }
+}
+
+/// Returns true for a signal that can arrive twice for one cause. The parent-death signal is sent
+/// for each of the parent's threads (prctl(2)), and a hangup by both the shell and the kernel.
+fn is_repeated(signal: &str, stops_with_parent: bool) -> bool {
+    signal == "SIGHUP" || signal == "SIGTERM" && stops_with_parent
 }
 
 /// An output, and the ID of the job that will claim it.
