@@ -67,6 +67,9 @@ pub const LEADER_RENEW: Duration = Duration::from_secs(1);
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a draining worker keeps serving its output.
 pub const DRAIN_MAX: Duration = Duration::from_secs(60);
+/// The same on a scheduler. By default, Slurm and Kubernetes kill a worker 30 s after SIGTERM, and
+/// it must have removed its files by then.
+pub const SCHEDULED_DRAIN_MAX: Duration = Duration::from_secs(20);
 /// Restarts of one process by `run`.
 pub const RESTARTS_MAX: u32 = 200;
 /// The number of consecutive coordinator errors after which `run` gives up.

@@ -69,7 +69,14 @@ pub struct WorkerConfig {
 ///
 /// When it can't listen, or finds no coordinator for too long.
 pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Result<(), Error> {
-    run_with_http(config, None, leave, std::future::pending()).await
+    run_with_http(
+        config,
+        None,
+        limits::DRAIN_MAX,
+        leave,
+        std::future::pending(),
+    )
+    .await
 }
 
 /// As [`run`], with metrics and health checks on a port. On `abort` it stops without draining, and
@@ -77,6 +84,7 @@ pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Resul
 pub(crate) async fn run_with_http(
     config: WorkerConfig,
     port: Option<Port>,
+    drain_max: Duration,
     leave: impl Future<Output = ()>,
     abort: impl Future<Output = ()>,
 ) -> Result<(), Error> {
@@ -87,6 +95,7 @@ pub(crate) async fn run_with_http(
     files::make_private_dir(&dir).context(format!("cannot create {}", dir.display()))?;
     let access = config.door.clone();
     let mut worker = Worker::new(id, address, dir.clone(), config);
+    worker.drain_max = drain_max;
     let pages = http::Pages {
         load: worker.load.subscribe(),
         slots: worker.config.slots,

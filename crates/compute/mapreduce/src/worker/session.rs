@@ -95,6 +95,7 @@ pub(crate) struct Worker {
     pub(crate) config: WorkerConfig,
     pub(crate) outputs: Arc<Outputs>,
     pub(crate) draining: bool,
+    pub(crate) drain_max: std::time::Duration,
     drain_until: Option<Instant>,
     /// Whether a coordinator accepted the last connection.
     pub(crate) was_accepted: bool,
@@ -131,6 +132,7 @@ impl Worker {
             config,
             outputs: Arc::default(),
             draining: false,
+            drain_max: limits::DRAIN_MAX,
             drain_until: None,
             was_accepted: false,
             load: watch::Sender::default(),
@@ -187,7 +189,7 @@ impl Worker {
                 () = &mut leave, if !self.draining => {
                     tracing::info!("draining: accepting no new tasks");
                     self.draining = true;
-                    self.drain_until = Some(Instant::now() + limits::DRAIN_MAX);
+                    self.drain_until = Some(Instant::now() + self.drain_max);
                 }
             }
             self.flush(&sender).await?;
