@@ -22,6 +22,8 @@ use crate::wire::{
 };
 
 const RECORD: Text = Text("a value", crate::limits::BATCH_BYTES_MAX);
+/// The coordinator removes it before the transaction reaches a log, so it may exceed an entry.
+const REPLY: Text = Text("a reply", 2 * crate::limits::ANSWER_BYTES_MAX);
 const PAGE: Text = Text("a page", KEY.1);
 
 /// A key's postponed deadline is a multiple of this, and such a deadline is not postponed. So a
@@ -48,7 +50,7 @@ opcodes! {
             .key(key),
             store(execution, if page.is_empty() { key } else { page }, record.as_deref());
 
-        85 => [Command::Optimistic(OptimisticCommand::Foreseen { reply })] (reply: RECORD),
+        85 => [Command::Optimistic(OptimisticCommand::Foreseen { reply })] (reply: REPLY),
             Description::frees("FORESEEN", "foreseen"),
             Ok(Reply::Ok);
 

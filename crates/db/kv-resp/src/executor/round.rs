@@ -453,7 +453,12 @@ fn bounded(
 async fn commit(database: &Database, mut commit: Commit) -> (Commit, Result<Option<Reply>, Stop>) {
     let batch = core::mem::take(&mut commit.batch);
     let Some((command, _)) = batch.each().next() else {
-        return (commit, Ok(None));
+        let verdict = match batch.is_empty() {
+            true => Ok(None),
+            // It has a field that no node would decode.
+            false => Err(CommandError::COMMAND_TOO_LARGE.into()),
+        };
+        return (commit, verdict);
     };
     let has_tokens = command.foreseen().is_some();
     let reply = if command.is_read_only() {

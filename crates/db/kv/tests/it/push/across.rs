@@ -25,6 +25,25 @@ async fn a_rename_between_groups_keeps_the_deadline() {
     assert_eq!(client.retry(&format!("PEXPIRETIME {a}")).await, DEADLINE);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_with_a_token_and_a_large_reply_is_committed() {
+    let site = Site::sharded().await;
+    let [a, b, c] = site.key_per_group().await;
+    let mut client = site.connect(n(2)).await;
+    client.write(&format!("SETRANGE {c} 9000000 x")).await;
+    client.write(&format!("RPUSH {a} job")).await;
+    let commands = format!("MULTI\nGET {c}\nGET {c}\nLMOVE {a} {b} LEFT RIGHT");
+    let commits = async || {
+        client.send(&commands).await;
+        client.expect(&["OK", "QUEUED", "QUEUED", "QUEUED"]).await;
+        let reply = client.call("KONTIKI.ONCE t EXEC").await;
+        // After an unknown outcome, a retry finds that the reply was too large to be saved.
+        !reply.starts_with('-') || reply.starts_with("-ERR")
+    };
+    testkit::clock::eventually(testkit::DEADLINE, "the commit", commits).await;
+    assert_eq!(client.retry(&format!("LRANGE {b} 0 -1")).await, "[job]");
+}
+
 /// Each node reads undeclared keys and pages from its own replicas, most of which are followers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_script_sees_the_latest_pages_of_every_group() {
