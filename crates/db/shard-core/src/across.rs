@@ -225,7 +225,7 @@ pub async fn run_across<C: Coordinator>(
             let Some(rewrite) = &rewrite else {
                 return Ok(RETRY);
             };
-            if rewrite.involves_collections {
+            if rewrite.needs_executor {
                 return Ok(UNSUPPORTED);
             }
             (rewrite.transaction(), Shape::Rewritten(rewrite))
@@ -245,7 +245,7 @@ pub async fn run_across<C: Coordinator>(
             source,
             target,
             only_if_absent,
-        } => {
+        } if hash_slot(source) != hash_slot(target) => {
             seen = [
                 look(coordinator, source, true).await,
                 look(coordinator, target, false).await,
@@ -480,8 +480,11 @@ async fn look<C: Coordinator>(coordinator: &C, key: &[u8], with_value: bool) -> 
 
 fn put_if_none_exists<'a>(pairs: &[(&'a [u8], &'a [u8])]) -> Transaction<'a> {
     let absent = pairs.iter().map(|(key, _)| Compare::version(key, 0));
-    let puts = pairs.iter().map(|(key, value)| Put::new(key, value));
-    only_if(absent.collect(), puts.map(Command::Put).collect())
+    let write = Command::MultiPut {
+        pairs: pairs.to_vec(),
+        only_if_none_exists: false,
+    };
+    only_if(absent.collect(), vec![write])
 }
 
 /// A rename as a transaction that commits only if the source is unchanged.

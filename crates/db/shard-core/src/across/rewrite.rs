@@ -16,12 +16,16 @@ use kv_core::{
 
 use super::{Coordinator, RESERVED_KEY, look, only_if, reserved_key};
 
+/// The most bytes of values that are read, and that are moved.
+const COPIED_BYTES_MAX: usize = 128 << 20;
+
 /// What a transaction would do, given the keys as they were read.
 pub(super) struct Rewrite<'a> {
-    /// The versions that were read, the transaction's first key first.
+    /// The anchor of the transaction's first key, and the versions that were read.
     guards: Vec<Compare<'a>>,
-    /// Reads do not return collections, so the model cannot predict the effect on one.
-    pub(super) involves_collections: bool,
+    /// The model cannot predict the effect: reads do not return collections, or the values exceed
+    /// [`COPIED_BYTES_MAX`].
+    pub(super) needs_executor: bool,
     succeeded: bool,
     steps: Vec<Step<'a>>,
 }
@@ -71,17 +75,26 @@ pub(super) fn expiry_of(seen: &Seen) -> Expiry {
 }
 
 impl<'a> Rewrite<'a> {
+    const FOR_EXECUTOR: Self = Self {
+        guards: Vec::new(),
+        needs_executor: true,
+        succeeded: false,
+        steps: Vec::new(),
+    };
+
     /// `None` if a key cannot be read now.
     pub(super) async fn of<C: Coordinator>(
         coordinator: &C,
         transaction: &Transaction<'a>,
     ) -> Option<Self> {
-        let mut keys: Vec<_> = transaction.first_key().into_iter().collect();
-        keys.extend(transaction.compares.iter().map(|it| it.key));
+        let compares = transaction.compares.iter();
+        let compares = compares.filter(|it| **it != Compare::anchor(it.key));
+        let mut keys: Vec<_> = compares.clone().map(|it| it.key).collect();
         let commands = transaction.commands().filter(|it| needs_rewrite(it));
         let commands = commands.filter(|it| reserved_key(it).is_none());
         commands.for_each(|it| it.for_each_key(&mut |key| keys.push(key)));
-        let (mut seen, mut guards) = (BTreeMap::new(), Vec::new());
+        let mut guards = Vec::from_iter(transaction.first_key().map(Compare::anchor));
+        let (mut seen, mut bytes) = (BTreeMap::new(), 0);
         for key in keys {
             if seen.contains_key(key) {
                 continue;
@@ -91,9 +104,13 @@ impl<'a> Rewrite<'a> {
             };
             let version = found.record.as_ref().map_or(0, |(meta, _)| meta.version);
             guards.push(Compare::version(key, version));
+            bytes += found.record.as_ref().map_or(0, |(_, value)| value.len());
+            if bytes > COPIED_BYTES_MAX {
+                return Some(Self::FOR_EXECUTOR);
+            }
             seen.insert(key, *found);
         }
-        let succeeded = transaction.compares.iter().all(|compare| {
+        let succeeded = compares.clone().all(|compare| {
             let record = seen[compare.key].record.as_ref();
             compare.holds(record.map(|(meta, value)| (*meta, &**value)))
         });
@@ -104,11 +121,20 @@ impl<'a> Rewrite<'a> {
                     || matches!(command, Command::Call(call) if !command.is_read() && call.keys().iter().any(is_seen))
             });
         let mut model = Model::of(&seen, coordinator.date_ms())?;
-        let commands = transaction.branch(succeeded).iter();
-        let steps = commands.map(|command| model.step(command, &seen)).collect();
+        let (mut steps, mut bytes) = (Vec::new(), 0);
+        for command in transaction.branch(succeeded) {
+            let step = model.step(command, &seen);
+            if let Step::Moves { value, .. } = &step {
+                bytes += value.len();
+            }
+            if bytes > COPIED_BYTES_MAX {
+                return Some(Self::FOR_EXECUTOR);
+            }
+            steps.push(step);
+        }
         Some(Self {
             guards,
-            involves_collections,
+            needs_executor: involves_collections,
             succeeded,
             steps,
         })

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
+use kv_core::collections::{Call, Op};
 use kv_core::{
     Batch, Command, Compare, Deadline, Expiry, Fence, Fenced, Kind, LockCommand, MapTable, Once,
     Put, Reply, ReplyError, RequestName, StateMachine, Transaction, begin_payload,
@@ -297,6 +298,52 @@ fn keys_that_are_held_and_slots_that_have_left_are_asked_for_again() {
         two.state().put_off = Some(put_off);
         assert_same(one, &two, &command);
     }
+}
+
+fn rename(source: &'static [u8], target: &'static [u8]) -> Command<'static> {
+    Command::Rename {
+        source,
+        target,
+        only_if_absent: false,
+    }
+}
+
+fn transaction(then: Vec<Command<'_>>) -> Command<'_> {
+    Command::Transaction(Box::new(Transaction {
+        then,
+        ..Transaction::default()
+    }))
+}
+
+#[test]
+fn a_collection_that_stays_in_its_slot_needs_no_executor() {
+    let push = Command::Call(Call::new(Op::named("rpush"), [&b"d"[..], b"x"], 0));
+    let fenced = Command::Fenced(Box::new(Fenced {
+        fence: Fence {
+            name: b"lock",
+            token: 1,
+        },
+        command: rename(b"d", b"{d}new"),
+    }));
+    for command in [fenced, transaction(vec![push.clone(), rename(b"a", b"b")])] {
+        let (mut one, two) = both();
+        one.run(&batch(&push));
+        two.state().groups[1].run(&batch(&push));
+        assert_same(one, &two, &command);
+    }
+}
+
+#[test]
+fn renames_that_move_too_many_bytes_are_left_to_the_executor() {
+    let (_, two) = both();
+    two.state().groups[1].run(&batch(&Command::Put(Put::new(b"a", &vec![0; 1 << 20]))));
+    let renames = [rename(b"a", b"b"), rename(b"b", b"a")].into_iter().cycle();
+    let reply = now(run_across(
+        &two,
+        &transaction(renames.take(60_000).collect()),
+        0,
+    ));
+    assert_eq!(reply, Ok(Reply::Error(ReplyError::AcrossGroups)));
 }
 
 #[test]
