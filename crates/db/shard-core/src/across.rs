@@ -412,7 +412,28 @@ pub async fn end_part<C: Coordinator>(
     part: &HeldPart,
 ) -> Result<(), C::Error> {
     let decision = resolve(coordinator, &part.id, &part.deciders()).await;
-    let decision = decision.ok_or(C::UNKNOWN)?;
+    finish_part(coordinator, group, part, decision.ok_or(C::UNKNOWN)?).await
+}
+
+/// Releases the locks of a cross-shard read, which needs no decision record.
+///
+/// # Errors
+///
+/// When the group does not answer.
+pub async fn release_part<C: Coordinator>(
+    coordinator: &C,
+    group: GroupId,
+    part: &HeldPart,
+) -> Result<(), C::Error> {
+    finish_part(coordinator, group, part, Decision::Forget).await
+}
+
+async fn finish_part<C: Coordinator>(
+    coordinator: &C,
+    group: GroupId,
+    part: &HeldPart,
+    decision: Decision,
+) -> Result<(), C::Error> {
     let step = PartStep::Finish {
         slot: part.slot,
         decision,

@@ -39,7 +39,7 @@ mod sizing;
 
 pub use across::{
     Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, postpone_keys, release_keys,
-    reserve_keys, run_across,
+    release_part, reserve_keys, run_across,
 };
 pub use configuration::{CONTROLLER, Configuration, Ending, Group, Handover};
 pub use error::ChangeError;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kv_core::shards::HeldPart;
 use kv_core::{Batch, Command, Reply};
-use shard_core::{Coordinator, HELD_MAX, Known, ask_slot, end_part};
+use shard_core::{Coordinator, HELD_MAX, Known, ask_slot, end_part, release_part};
 use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -94,8 +94,12 @@ impl ReplicaHandle {
             {
                 let parts = self.view().parts_older_than(0);
                 if let Some(part) = parts.into_iter().find(|it| *it.id == *read.holder) {
-                    let ended = end(self.clone(), part);
-                    self.transport.spawn(async move { drop(ended.await) });
+                    let (handle, group) = (self.clone(), self.replica.group);
+                    self.transport.spawn(async move {
+                        if let Err(error) = release_part(&Across(&handle), group, &part).await {
+                            tracing::debug!("{group} keeps a read's locks: {}", describe(&error));
+                        }
+                    });
                 }
             }
         }
