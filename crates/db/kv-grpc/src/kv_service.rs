@@ -217,11 +217,16 @@ impl KvService {
         guard::allow_batch(&self.handle, &batch)?;
         let user = guard::caller(&self.handle)?;
         let batch = scope_tokens(&self.handle, user.as_deref(), batch);
-        self.handle
-            .database()
-            .execute(batch)
-            .await
-            .map_err(|error| status::of_execute(error, &self.handle))
+        let replies = if self.handle.database().is_sharded() {
+            // A cancelled call must not abandon a two-phase commit with its locks.
+            let handle = self.handle.clone();
+            let task = tokio::spawn(async move { handle.database().execute(batch).await });
+            task.await
+                .unwrap_or(Err(kv_node::node::ExecuteError::Unknown))
+        } else {
+            self.handle.database().execute(batch).await
+        };
+        replies.map_err(|error| status::of_execute(error, &self.handle))
     }
 
     /// Reads with the requested consistency; `None` if some keys have migrated to other groups
