@@ -29,7 +29,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RESERVED_MAX: u64 = 512;
 
 /// The idle time after which the kernel sends TCP keepalive probes.
-pub const KEEPALIVE: Duration = Duration::from_secs(300);
+pub const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// The interval of the probes, and the number without an answer that ends the connection. Until
+/// then, a client whose host has vanished keeps its place in the queues of lists and locks.
+const PROBES: (Duration, u32) = (Duration::from_secs(10), 3);
 
 /// A bound port. Clients can connect, and wait until they are accepted.
 #[derive(Debug)]
@@ -206,7 +210,9 @@ fn is_reserved(stream: &TcpStream) -> bool {
 /// Enables `TCP_NODELAY`, and keepalive to detect dead peers.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+    SockRef::from(stream)
+        .set_tcp_keepalive(&keepalive.with_interval(PROBES.0).with_retries(PROBES.1))
 }
 
 /// Whether the error concerns a single pending connection, as Linux reports them: see accept(2).
