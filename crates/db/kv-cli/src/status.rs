@@ -238,6 +238,13 @@ fn summarise(
     for member in members {
         cluster.add_member(member, statuses.contains_key(&member.node_id), failures);
     }
+    if let (None, Some(follower)) = (leader, newest)
+        && let Some(reason) = cluster.unreachable.get_mut(&follower.leader)
+    {
+        let id = follower.node_id;
+        *reason +=
+            &format!(" (node {id} follows it; if that lasts, only this machine cannot reach it)");
+    }
     cluster
 }
 
@@ -310,7 +317,10 @@ impl Cluster {
         if !answers {
             let reason = failures.get(&member.address).map_or_else(
                 || "its address is not known".to_owned(),
-                ToString::to_string,
+                |failed| match &*failed.reason {
+                    "BEHIND" => format!("{failed} (it runs, but has no contact with a leader)"),
+                    _ => failed.to_string(),
+                },
             );
             self.unreachable.insert(member.node_id, reason);
         }

@@ -41,11 +41,13 @@ impl Client {
             match begin(&target, request).await {
                 Ok(backup) => return Ok(backup),
                 // The first refusal says why: the nodes that do not answer come last.
-                Err(status) => failure = failure.or(Some(status)),
+                Err(status) => {
+                    failure = failure.or_else(|| Some(Failed::at(&target.address, &status)));
+                }
             }
         }
-        let none = || Status::unavailable("no node was contacted");
-        Err(Failed::new(&failure.unwrap_or_else(none)))
+        let none = || Failed::new(&Status::unavailable("no node was contacted"));
+        Err(failure.unwrap_or_else(none))
     }
 
     /// All nodes in order of preference: followers, the most up to date first, then the leader,
