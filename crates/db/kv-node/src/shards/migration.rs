@@ -28,6 +28,9 @@ const CHANGES_BYTES_MAX: usize = 128 << 10;
 /// being dropped.
 const HELD_PAUSE: Duration = Duration::from_millis(4);
 
+/// The time for which a copy waits for a target that applies backpressure, before it is discarded.
+const OVERLOAD_WAIT: Duration = Duration::from_secs(60);
+
 /// A batch's outcome and latency.
 type Sent = (Result<Vec<Reply>, ExecuteError>, Duration);
 
@@ -101,8 +104,6 @@ impl Hands for Migration<'_> {
             let limits = throttle.limits();
             let exported = handle.view().export(&slots, &bookmark, limits.bytes);
             let exported = exported.map_err(|error| failed(&error))?;
-            // Not the time of the last entry, which may be old and would extend the keys' TTLs.
-            let now_ms = handle.now_ms();
             let Exported {
                 records,
                 data_bytes,
@@ -113,17 +114,20 @@ impl Hands for Migration<'_> {
                 yield_now().await;
                 continue;
             }
+            // A chunk has at least one whole record, and the target limits the bytes that it queues.
+            let in_flight =
+                (limits.in_flight * 4 * limits.bytes / records.len()).clamp(1, limits.in_flight);
             let (handle, id, to) = (handle.clone(), handover.id, handover.to);
             sending.spawn(async move {
                 let began = Instant::now();
-                let sent = send_copied(&handle, (id, to), now_ms, &records).await;
+                let sent = send_copied(&handle, (id, to), &records).await;
                 if sent.is_ok() {
                     handle.copied(data_bytes);
                 }
                 (sent, began.elapsed())
             });
             let mut slowest = None;
-            while let Some(sent) = match sending.len() >= limits.in_flight {
+            while let Some(sent) = match sending.len() >= in_flight {
                 true => sending.join_next().await,
                 false => sending.try_join_next(),
             } {
@@ -222,18 +226,24 @@ impl Hands for Migration<'_> {
 async fn send_copied(
     handle: &ReplicaHandle,
     (id, to): (u64, GroupId),
-    now_ms: u64,
     records: &[u8],
 ) -> Result<Vec<Reply>, ExecuteError> {
     // A record of the largest size fits into an entry only alone.
     for records in split_records(records, BATCH_BYTES_MAX / 2) {
         let step = || ShiftStep::Records {
             round: 0,
-            now_ms,
+            // Not the time of the last entry or attempt, which would extend the keys' TTLs.
+            now_ms: handle.now_ms(),
             records,
             gone: Vec::new(),
         };
-        let replies = ask_with_retries(handle, to, || batch_of(id, step())).await?;
+        let mut backoff = Backoff::new(OVERLOAD_WAIT);
+        let replies = loop {
+            match ask_with_retries(handle, to, || batch_of(id, step())).await {
+                Err(ExecuteError::Overloaded) if backoff.wait().await => {}
+                outcome => break outcome?,
+            }
+        };
         if replies != [Reply::Ok] {
             return Ok(replies);
         }

@@ -16,7 +16,7 @@ use crate::ids::random;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::migration::{Migration, ask_with_retries, batch_of};
 use crate::shards::progress::telling;
-use crate::shards::throttle::{Throttle, migration_bytes};
+use crate::shards::throttle::{DropCount, Throttle, migration_bytes};
 use crate::shards::{Known, ShardError};
 
 /// The lower bound on the number of slots that one migration may take.
@@ -81,11 +81,14 @@ impl Leader for MigrationSource<'_> {
     }
 
     async fn drop_records(&self, id: u64) -> Result<(), ShardError> {
-        let mut throttle = Throttle::new(self.0);
+        let (mut throttle, mut count) = (Throttle::new(self.0), DropCount::new());
         loop {
-            let (began, count_max) = (Instant::now(), throttle.limits().dropped);
+            let (began, count_max) = (Instant::now(), count.at_most(throttle.limits().dropped));
             match self.shift(id, ShiftStep::Drop { count_max }).await? {
-                Reply::Integer(_) => throttle.pause(began.elapsed()).await,
+                Reply::Integer(_) => {
+                    count.record(began.elapsed());
+                    throttle.pause(began.elapsed()).await;
+                }
                 _ => return Ok(()),
             }
         }

@@ -89,7 +89,9 @@ impl<'h> Throttle<'h> {
     fn has_clients(&mut self) -> bool {
         let (shared, now) = (&self.handle.replica, Instant::now());
         let (turn, history) = (shared.node.shards.requests.turn(), shared.engine.history());
-        let changes = history.since(mem::replace(&mut self.revision, history.next()), 1);
+        // Only the keys matter, so the values of patched strings are not built.
+        let changes = history.unresolved_since(mem::replace(&mut self.revision, history.next()), 1);
+        let changes = changes.and_then(|it| it.resolve_under(None));
         let is_unchanged = changes.is_ok_and(|it| {
             it.revisions
                 .iter()
@@ -129,6 +131,41 @@ impl<'h> Throttle<'h> {
     }
 }
 
+/// The records that one entry drops. A replica reads the evicted ones, and their sizes are not
+/// known, so the count follows the latency.
+#[derive(Debug)]
+pub(super) struct DropCount {
+    count: u64,
+    fastest: Duration,
+}
+
+impl DropCount {
+    /// Latency also has other causes, which must not stop the work.
+    const LEAST: u64 = 256;
+    /// An entry that takes this much longer than the fastest one has too many records.
+    const SLOW: Duration = Duration::from_millis(100);
+
+    pub(super) const fn new() -> Self {
+        Self {
+            count: Self::LEAST,
+            fastest: Duration::MAX,
+        }
+    }
+
+    pub(super) fn at_most(&mut self, limit: u64) -> u64 {
+        self.count = self.count.min(limit);
+        self.count
+    }
+
+    pub(super) fn record(&mut self, took: Duration) {
+        self.fastest = self.fastest.min(took);
+        self.count = match took > self.fastest + Self::SLOW {
+            true => (self.count / 2).max(Self::LEAST),
+            false => self.count * 2,
+        };
+    }
+}
+
 /// Estimates the latency that other traffic adds to an entry.
 #[derive(Debug)]
 struct QueueingDelay {
@@ -154,6 +191,20 @@ impl QueueingDelay {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_dropped_records_follow_their_cost() {
+        let last_count = |micros_each: u64| {
+            let mut count = DropCount::new();
+            for _ in 0..20 {
+                let records = count.at_most(4_096);
+                count.record(Duration::from_micros(5_000 + records * micros_each));
+            }
+            count.at_most(4_096)
+        };
+        assert_eq!(last_count(2), 4_096);
+        assert!(last_count(1_000) <= 512);
+    }
 
     #[test]
     fn the_pause_grows_with_what_others_add() {
