@@ -351,6 +351,9 @@ impl Disk {
 
     /// Whether the record of a key is hidden.
     pub(crate) fn has_answer(&self, slot: u16, key: &[u8]) -> Result<bool, EngineError> {
+        if kv_core::collections::is_reserved(key) {
+            return Ok(true);
+        }
         let Some(stored) = self.get(slot, key)? else {
             return Ok(false);
         };

@@ -312,14 +312,30 @@ impl<'a> DiskKeys<'a> {
         })
     }
 
-    /// The next key, if it is in this slot. Callers must drain the slots in ascending order.
+    /// Continues after a slot's pages, given the key of the first. They share a prefix.
+    fn skip_pages(&mut self, slot: u16, first: &[u8]) -> Result<(), EngineError> {
+        let mut prefixes = (1..=first.len()).map(|length| &first[..length]);
+        let prefix = prefixes.find(|it| is_reserved(it)).unwrap_or(first);
+        let mut from = self.disk.record_key(slot, prefix);
+        // The prefix ends with the byte 0.
+        from.pop();
+        from.push(1);
+        self.keys = (self.disk.keyspace()?).range(from..self.disk.slot_prefix(SLOT_COUNT).to_vec());
+        Ok(())
+    }
+
+    /// The next key that is not a page, if it is in this slot. Callers must drain the slots in
+    /// ascending order.
     fn next_in(&mut self, slot: u16) -> Result<Option<Vec<u8>>, EngineError> {
-        if self.next.is_none()
+        while self.next.is_none()
             && let Some(guard) = self.keys.next()
         {
             let stored = guard.key().map_err(self.disk.failed("read a slot"))?;
             let key = split_key(&stored).ok_or_else(|| self.disk.corrupt("a key"))?;
-            self.next = Some((key.1, key.3.to_vec()));
+            match is_reserved(key.3) {
+                true => self.skip_pages(key.1, key.3)?,
+                false => self.next = Some((key.1, key.3.to_vec())),
+            }
         }
         Ok(match self.next.take() {
             Some((next, key)) if next == slot => Some(key),

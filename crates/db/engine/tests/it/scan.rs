@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 use engine::{Engine, FjallEngine, Options};
+use kv_core::collections::{Call, Op};
 use kv_core::{Batch, Command, ListQuery, begin_payload};
 use stdx::{ByteSize, Prng, Term};
 
@@ -125,4 +126,26 @@ fn a_large_slot_on_disk_is_read_a_bounded_number_of_times() {
     }
     assert_eq!(keys, KEYS);
     assert!(steps <= 17, "{steps}");
+}
+
+#[test]
+fn keys_on_both_sides_of_evicted_pages_are_returned() {
+    let dir = temporary();
+    let options = Options {
+        memory_bytes_max: ByteSize::bytes(0),
+        ..Options::default()
+    };
+    let engine = FjallEngine::open(dir.path(), options).unwrap();
+    let keys: [&[u8]; 4] = [b"\0\0{a}", b"\0\xff\xff{a}", b"a", b"b"];
+    let mut batch = Batch::new();
+    for key in keys {
+        let args = [key].into_iter().chain([&[7; 600][..]; 100]);
+        batch.push(&Command::Call(Call::new(Op::named("rpush"), args, 0)));
+    }
+    apply(&engine, &batch);
+    engine.checkpoint().unwrap();
+    assert_eq!(engine.stats().resident_keys, 0);
+    let mut page = engine.view().scan(0, 10, &|_| true).unwrap();
+    page.keys.sort();
+    assert!(page.cursor == 0 && page.keys == keys, "{:?}", page.keys);
 }
