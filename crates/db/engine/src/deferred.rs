@@ -88,9 +88,10 @@ impl DeferredReplies {
             return Ok(self.replies);
         };
         for ((command, _), (position, patterns)) in self.deferred.each().zip(&self.patterns) {
+            let mut used = (0, 0);
             let replies = view::replies_to_keys(&command, &mut self.replies[*position]);
             for (reply, pattern) in replies.into_iter().zip(patterns) {
-                match (matching(keys, pattern)?, reply) {
+                match (matching(keys, pattern, &mut used)?, reply) {
                     (Some(items), Reply::Listing(page)) => page.items = items,
                     (_, reply) => *reply = Reply::Error(ReplyError::AnswerTooLarge),
                 }
@@ -100,13 +101,14 @@ impl DeferredReplies {
     }
 }
 
-/// `None` if the keys exceed a limit.
+/// `None` if the keys, with the `count` and `bytes` of earlier patterns, exceed a limit.
 fn matching(
     keys: &KeySnapshot,
     pattern: &KeyPattern,
+    (count, bytes): &mut (usize, usize),
 ) -> Result<Option<Vec<ListItem>>, EngineError> {
     let (mut items, mut chunk) = (Vec::new(), BytesMut::new());
-    let (mut bytes, mut fits) = (0, true);
+    let mut fits = true;
     let range = ListQuery::new(pattern.prefix(), None, usize::MAX);
     keys.for_each(&range, &mut |key| {
         if pattern.matches(key) {
@@ -115,8 +117,8 @@ fn matching(
             }
             chunk.extend_from_slice(key);
             items.push(key_only(chunk.split().freeze()));
-            bytes += key.len();
-            fits = items.len() <= MATCHING_MAX && bytes <= MATCHING_BYTES_MAX;
+            (*count, *bytes) = (*count + 1, *bytes + key.len());
+            fits = *count <= MATCHING_MAX && *bytes <= MATCHING_BYTES_MAX;
         }
         fits
     })?;
