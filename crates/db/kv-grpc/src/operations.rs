@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use kv_core::limits::{
-    COMMAND_KEYS_MAX, KEY_BYTES_MAX, LIST_ITEMS_MAX, REQUEST_NAME_BYTES_MAX, VALUE_BYTES_MAX,
+    COMMAND_KEYS_MAX, KEY_BYTES_MAX, LIST_BYTES_AIM, LIST_ITEMS_MAX, REQUEST_NAME_BYTES_MAX,
+    VALUE_BYTES_MAX,
 };
 use kv_core::{
     AppendReturning, Batch, ClusterTime, Command, Condition, Deadline, Expiry, Fence, ListPage,
@@ -327,7 +328,16 @@ pub(super) fn query(request: &pb::ListRequest) -> ListQuery<'_> {
 
 /// Converts a page to a response. Pages are cut short so that a message stays far below the 4 MiB
 /// that clients accept, unless a single value is that long.
-pub(super) fn listing(page: ListPage, keys_only: bool) -> pb::ListResponse {
+pub(super) fn listing(mut page: ListPage, keys_only: bool) -> pb::ListResponse {
+    // The page itself counts only its values.
+    let mut bytes = 0;
+    let last = page.items.iter().position(|item| {
+        bytes += item.key.len();
+        bytes >= LIST_BYTES_AIM
+    });
+    let count = last.map_or(page.items.len(), |last| last + 1);
+    page.more |= count < page.items.len();
+    page.items.truncate(count);
     let next = match page.items.last() {
         Some(last) if page.more && last.key.is_empty() => Bytes::from_static(AFTER_EMPTY_KEY),
         Some(last) if page.more => last.key.clone(),
@@ -342,5 +352,22 @@ pub(super) fn listing(page: ListPage, keys_only: bool) -> pb::ListResponse {
         entries: entries.collect(),
         next,
         revision: 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_of_long_keys_is_cut_short() {
+        let key = |nth: u8| Bytes::from(vec![nth; LIST_BYTES_AIM / 32]);
+        let page = ListPage {
+            items: (0..100).map(key).map(kv_core::view::key_only).collect(),
+            more: false,
+            time: ClusterTime::default(),
+        };
+        let response = listing(page, true);
+        assert!(response.entries.len() == 32 && response.next == key(31));
     }
 }
