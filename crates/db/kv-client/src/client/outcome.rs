@@ -154,7 +154,6 @@ pub(super) fn ends_read(status: &Status) -> bool {
         status.code(),
         Code::InvalidArgument
             | Code::FailedPrecondition
-            | Code::Internal
             | Code::Unimplemented
             | Code::OutOfRange
             | Code::Unauthenticated

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use stdx::{Backoff, ByteSize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tonic::Code;
 
 use crate::config::{Cluster, Config, OnFatal};
 use crate::grpc;
@@ -139,8 +140,13 @@ impl Embedded {
 
     pub(super) async fn transact(&self, txn: &Txn) -> Result<Done, StoreError> {
         let mut batch = Batch::new();
-        let refused = |status: tonic::Status| StoreError::Invalid {
-            what: status.message().into(),
+        let refused = |status: tonic::Status| {
+            let what = status.message().into();
+            match status.code() {
+                Code::AlreadyExists | Code::Aborted => StoreError::Unknown { what },
+                Code::Unavailable | Code::ResourceExhausted => StoreError::Unavailable { what },
+                _ => StoreError::Invalid { what },
+            }
         };
         let fenced;
         let request = match &self.fence {

@@ -165,11 +165,9 @@ pub(super) fn refused(failed: Failed) -> StoreError {
     }
     match failed.code {
         Code::InvalidArgument | Code::OutOfRange => StoreError::Invalid { what },
-        Code::FailedPrecondition | Code::Internal | Code::Unimplemented | Code::DataLoss => {
-            StoreError::Failed {
-                reason: what.into(),
-            }
-        }
+        Code::FailedPrecondition | Code::Unimplemented | Code::DataLoss => StoreError::Failed {
+            reason: what.into(),
+        },
         _ => StoreError::Unavailable { what },
     }
 }
