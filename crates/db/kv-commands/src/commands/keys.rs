@@ -37,7 +37,16 @@ fn type_of(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'
     Ok(())
 }
 
+/// Refuses a pattern that no node would decode once it has a database's prefix.
+const fn check_pattern(pattern: &[u8]) -> Result<(), CommandError> {
+    match pattern.len() > kv_core::limits::VALUE_BYTES_MAX - kv_core::limits::KEY_BYTES_MAX {
+        true => Err(CommandError::TOO_LARGE),
+        false => Ok(()),
+    }
+}
+
 fn keys(request: &Request<'_>) -> Result<Listing, CommandError> {
+    check_pattern(&request[1])?;
     Ok(Listing::new(Goal::Keys, &request[1]))
 }
 
@@ -55,6 +64,7 @@ fn scan(request: &Request<'_>) -> Result<Listing, CommandError> {
                 return Err(CommandError::SYNTAX);
             }
         } else if is(word, "MATCH") {
+            check_pattern(value)?;
             pattern = value;
         } else if is(word, "TYPE") {
             // An unknown name selects a type that no key has.

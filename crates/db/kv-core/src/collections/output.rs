@@ -306,5 +306,9 @@ pub(crate) fn refusal(failure: Failure) -> Reply {
         Failure::Text(text) => out.error(&text),
         Failure::Storage => out.error("ERR storage failed"),
     }
-    out.finish()
+    // An error can quote a long argument.
+    match out.has_room() {
+        true => out.finish(),
+        false => Reply::Error(ReplyError::AnswerTooLarge),
+    }
 }

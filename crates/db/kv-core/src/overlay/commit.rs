@@ -29,7 +29,9 @@ impl Commit {
         let (unwrapped, reply) = (core::mem::take(&mut self.batch), reply.encoded());
         let mut transaction = match unwrapped.each().next() {
             Some((Command::Transaction(transaction), _)) => transaction,
-            _ => Box::default(),
+            _ if unwrapped.is_empty() => Box::default(),
+            // It does not decode, which its sender reports.
+            _ => return self.batch.append(&unwrapped),
         };
         // The reply is saved in the slot of the first key.
         let anchor = Compare::anchor(original.first_key().unwrap_or_default());

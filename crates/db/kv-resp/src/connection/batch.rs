@@ -176,7 +176,8 @@ impl Connection {
         // Many reads in a row are cheaper from a view, which takes no space in the log.
         let is_small = self.budget.reads < limits::READS_BEHIND_WRITES_MAX
             && request.len() <= limits::KEYS_BEHIND_WRITES_MAX
-            && self.batch.len() < limits::BATCH_COMMANDS_MAX;
+            && self.batch.len() < limits::BATCH_COMMANDS_MAX
+            && self.batch.bytes().len() + request.consumed() <= kv_core::limits::BATCH_BYTES_MAX;
         let joins = if is_remote {
             is_small || self.pending.is_empty()
         } else {

@@ -116,7 +116,8 @@ impl Node {
                 return Err(CommandError::fixed(text));
             }
             Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "script")),
-            _ => true,
+            Some(_) => true,
+            None => return Err(CommandError::NO_REPLY),
         };
         let applied = self.runtime.block_on(database.read_barrier());
         applied.map_err(|_| CommandError::UNKNOWN)?;
