@@ -39,6 +39,15 @@ pub(crate) fn needs_executor(database: &Database, reply: &Reply) -> bool {
     *reply == Reply::Error(ReplyError::AcrossGroups) && database.supports(Feature::Collections)
 }
 
+/// Whether other writes have changed the source of a cross-shard rename during every attempt. The
+/// executor can reserve it.
+fn is_starved(database: &Database, batch: &Batch, reply: &Reply) -> bool {
+    *reply == Reply::Error(ReplyError::Held)
+        && database.supports(Feature::Collections)
+        && (batch.each())
+            .all(|(mut it, _)| matches!(it.unwrapped(), kv_core::Command::Rename { .. }))
+}
+
 impl Executor {
     fn sender(&self) -> Result<mpsc::Sender<Job>, CommandError> {
         let mut jobs = self.jobs.lock();
@@ -111,7 +120,8 @@ impl Frontend {
         }
         let replies = database.execute(batch.clone()).await;
         let replies = replies.map_err(CommandError::of_execute)?;
-        if !matches!(&replies[..], [reply] if needs_executor(database, reply)) {
+        if !matches!(&replies[..], [reply] if needs_executor(database, reply) || is_starved(database, &batch, reply))
+        {
             return Ok(replies);
         }
         let outcome = self.run_optimistically(Work::Commands(batch)).await?;
