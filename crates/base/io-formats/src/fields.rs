@@ -51,7 +51,8 @@ pub fn field_len(bytes: &[u8], delimiter: u8) -> usize {
     memchr::memchr(delimiter, &bytes[at..]).map_or(bytes.len(), |found| at + found)
 }
 
-/// A field's content, without quoting.
+/// A field's content, without quoting. An inner quote is doubled, or follows a backslash as Spark
+/// writes it; any other is kept.
 #[must_use]
 #[inline]
 pub fn unquote(field: &[u8]) -> Cow<'_, [u8]> {
@@ -65,12 +66,12 @@ pub fn unquote(field: &[u8]) -> Cow<'_, [u8]> {
         return Cow::Borrowed(inner);
     }
     let mut text = Vec::with_capacity(inner.len());
-    let mut quoted = false;
-    for byte in inner {
-        quoted = *byte == b'"' && !quoted;
-        if !quoted {
-            text.push(*byte);
+    let mut bytes = inner.iter().copied().peekable();
+    while let Some(byte) = bytes.next() {
+        if byte == b'"' && bytes.next_if_eq(&b'"').is_none() {
+            text.pop_if(|last| *last == b'\\');
         }
+        text.push(byte);
     }
     Cow::Owned(text)
 }
@@ -156,6 +157,17 @@ mod tests {
         assert_eq!(split(b"", b','), [b""]);
         assert_eq!(split(b"a\"b,c", b','), [&b"a\"b"[..], b"c"]);
         assert_eq!(split(b"\"open,a", b','), [b"\"open,a"], "no end: all of it");
+    }
+
+    #[test]
+    fn no_inner_quote_is_lost() {
+        for (field, text) in [
+            (r#""say \"hi\"""#, r#"say "hi""#),
+            (r#""5" disk""#, r#"5" disk"#),
+            (r#""C:\""x""\""#, r#"C:\"x"\"#),
+        ] {
+            assert_eq!(unquote(field.as_bytes()), text.as_bytes(), "{field}");
+        }
     }
 
     #[test]

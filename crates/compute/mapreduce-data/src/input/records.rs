@@ -19,7 +19,8 @@ pub(super) enum End {
 }
 
 /// Finds the end of the record that starts `bytes`. A quote opens a field only at the field's
-/// start; elsewhere it is an ordinary character (`5" pipe`).
+/// start; elsewhere it is an ordinary character (`5" pipe`). So is a quote that would take in the
+/// next line without closing at the end of a field: it would merge the rows up to an unrelated quote.
 pub(super) fn end(bytes: &[u8], delimiter: u8) -> End {
     let mut at = 0;
     loop {
@@ -47,6 +48,14 @@ pub(super) fn end(bytes: &[u8], delimiter: u8) -> End {
             }
             // A doubled quote is an escaped quote.
             at += 1;
+        }
+        let next = bytes[at..].iter().find(|byte| !b" \r".contains(byte));
+        // The delimiter may be a guess, so any common one counts.
+        if next.is_some_and(|next| *next != delimiter && !ends_field(*next, b','))
+            && bytes[at - 2] != b'\\'
+            && memchr(b'\n', &bytes[opened..at]).is_some()
+        {
+            at = opened + 1;
         }
     }
 }
@@ -161,6 +170,10 @@ mod tests {
         check("\"a\"\"\n\",b\n", End::At(8));
         check("5\" pipe,1\n", End::At(9));
         check("a,\"b\nc", End::Open(2));
+        check("a,\"b\nc,\"d\"\n", End::At(4));
+        check("a,\"b\nc\" ,d\r\n", End::At(11));
+        check("\"a\nb \\\"c\\\"\",1\n", End::At(13));
+        assert_eq!(end(b"\"a\nb\",1\n", b'\t'), End::At(7));
         check("a,b", End::Missing);
         check("a:\"b\nc", End::At(4));
         assert_eq!(end(b"a:\"b\nc\"\n", b':'), End::At(7));

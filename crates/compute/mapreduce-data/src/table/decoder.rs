@@ -149,8 +149,12 @@ impl Decoder {
                 // Spreadsheets write empty trailing fields and empty rows of any width.
                 let last = cells.iter().rposition(|cell| cell.kind() != Kind::Null);
                 if last.is_some_and(|last| last >= targets.len() || cells.len() < targets.len()) {
+                    let hint = match memchr::memmem::find(record, b"\\\"") {
+                        Some(_) => "; write a quote inside a field as \"\", not as \\\"",
+                        None => "",
+                    };
                     return Err(format!(
-                        "expected {} fields delimited by {:?}, found {}",
+                        "expected {} fields delimited by {:?}, found {}{hint}",
                         targets.len(),
                         char::from(*delimiter),
                         cells.len()

@@ -589,6 +589,12 @@ fn layout(
         known
             .or_else(|| width(records, b'\t').map(|_| b'\t'))
             .or_else(|| fields::delimiter(lines))
+            // After a stray quote, only `width` sees the rest of the line.
+            .or_else(|| {
+                (*b";,|")
+                    .into_iter()
+                    .find(|it| width(records, *it).is_some())
+            })
     };
     if let Format::Csv(csv) = split.format {
         let is_usual = matches!(csv.delimiter, b',' | b'\t') || options.delimiter.is_some();

@@ -268,3 +268,28 @@ fn a_row_of_one_blank_value_is_not_a_blank_line() {
         "max(v)\n\"\"\n",
     );
 }
+
+#[test]
+fn a_stray_quote_merges_no_rows() {
+    let world = &mut World::new();
+    let job = builtin("groupby", &[("agg", "count,sum(n)"), ("output", "jsonl")]);
+    for (name, rows) in [
+        ("a.tsv", "t\tn\n\"Giliap\t1\nb\t2\nThe \"Best\" film\t4\n"),
+        ("a.csv", "t,n\n\"Giliap,1\nb,2\n\"c, d\",4\n"),
+        ("b.csv", "t;n\n\"Giliap;1\nb;2\n\"c; d\";4\n"),
+        ("a.txt", "t,n\n\"a, x\nb\",1\nc,2\nd,4\n"),
+    ] {
+        let input = [world.write(name, rows)];
+        check(world, &job, &input, r#"{"count":3,"sum(n)":7}"#);
+    }
+}
+
+#[test]
+fn a_quote_after_a_backslash_is_read_or_named() {
+    let world = &mut World::new();
+    let job = builtin("convert", &[("output", "jsonl")]);
+    let input = [world.write("a.csv", "t,n\n\"say \\\"hi\\\"\",1\n")];
+    check(world, &job, &input, r#"{"t":"say \"hi\"","n":1}"#);
+    let input = [world.write("b.csv", "t,n\na,1\n\"5\\\", new\",1\n")];
+    refused(world, &job, &input, "write a quote inside a field as");
+}
