@@ -161,7 +161,7 @@ pub(super) fn suggested_kind(cell: &Cell<'_>) -> Kind {
 pub(super) enum Evidence {
     /// It has text above a column of numbers or dates, or consecutive years above other values.
     Header,
-    /// It has a number or date that names no column, or a value that occurs again in its column.
+    /// It has a number or date that names no column, or else text that occurs again in its column.
     Data,
     /// Every column is text.
     None,
@@ -180,26 +180,29 @@ pub(super) fn evidence(rows: &[Vec<Cell<'_>>]) -> Evidence {
                 && !text[0].is_ascii_alphabetic())
     };
     let years = year_headings(first, rest);
-    let (mut has_name, mut has_date) = (false, false);
+    let (mut has_name, mut may_be_data) = (false, false);
     for (at, top) in first.iter().enumerate().filter(|(_, top)| !is_missing(top)) {
         let below = rest.iter().filter_map(|row| row.get(at));
         let mut below = below.filter(|cell| !is_missing(cell)).peekable();
         let is_empty = below.peek().is_none();
         if below.clone().any(|cell| cell.text() == top.text()) {
-            return Evidence::Data;
-        }
-        if years.contains(&at) {
+            if is_value(top) {
+                return Evidence::Data;
+            }
+            // A list of words under the heading `word` may well contain that word.
+            may_be_data = true;
+        } else if years.contains(&at) {
             has_name = true;
         } else if !is_value(top) {
             has_name |= !is_empty && below.all(is_value);
         } else if is_date(top) && below.all(|cell| cell.inferred() == Kind::Number) {
             // Wide tables name columns after dates, but only another name confirms the header.
-            has_date = true;
+            may_be_data = true;
         } else {
             return Evidence::Data;
         }
     }
-    match (has_name, has_date) {
+    match (has_name, may_be_data) {
         (true, _) => Evidence::Header,
         (false, true) => Evidence::Data,
         (false, false) => Evidence::None,

@@ -293,3 +293,11 @@ fn a_quote_after_a_backslash_is_read_or_named() {
     let input = [world.write("b.csv", "t,n\na,1\n\"5\\\", new\",1\n")];
     refused(world, &job, &input, "write a quote inside a field as");
 }
+
+#[test]
+fn a_heading_may_occur_in_its_own_column() {
+    let world = &mut World::new();
+    let input = [world.write("a.csv", "word,count\nthe,90\nword,300\nof,1000\n")];
+    let job = builtin("top", &[("by", "2"), ("n", "1")]);
+    check(world, &job, &input, "word,count\nof,1000\n");
+}
