@@ -125,7 +125,7 @@ impl Schema {
     ///
     /// # Errors
     ///
-    /// A message that lists the columns.
+    /// A message that lists the columns, or says that files spell this one in different cases.
     pub fn find(&self, wanted: &str) -> Result<usize, String> {
         let names = || self.columns.iter().map(|column| column.name.as_str());
         let position = wanted.parse::<usize>().ok().and_then(|n| n.checked_sub(1));
@@ -133,6 +133,9 @@ impl Schema {
             .position(|name| name == wanted)
             .or_else(|| names().position(|name| name.eq_ignore_ascii_case(wanted)))
             .or_else(|| position.filter(|at| *at < self.columns.len()));
+        if let Some(found) = found {
+            self.check_case(found)?;
+        }
         found.ok_or_else(|| {
             let names: Vec<&str> = names().collect();
             let hint = match self.is_named {
@@ -143,6 +146,22 @@ impl Schema {
                 "there is no column `{wanted}`; the columns are [{}]{hint}",
                 names.join(", ")
             )
+        })
+    }
+
+    /// Refuses a column that some files spell in another case: it would be null in those.
+    fn check_case(&self, index: usize) -> Result<(), String> {
+        let Some((_, file)) = self.gaps.iter().find(|(column, _)| *column == index) else {
+            return Ok(());
+        };
+        let name = &self.columns[index].name;
+        let mut partial = self.gaps.iter().map(|(at, _)| &self.columns[*at].name);
+        let other = partial.find(|other| *other != name && other.eq_ignore_ascii_case(name));
+        other.map_or(Ok(()), |other| {
+            Err(format!(
+                "{file} has no column `{name}`, and `{other}` is a different column: write the \
+                 name in the same case in every file"
+            ))
         })
     }
 

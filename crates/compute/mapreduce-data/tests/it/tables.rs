@@ -301,3 +301,16 @@ fn a_heading_may_occur_in_its_own_column() {
     let job = builtin("top", &[("by", "2"), ("n", "1")]);
     check(world, &job, &input, "word,count\nof,1000\n");
 }
+
+#[test]
+fn a_name_that_files_spell_in_different_cases_is_refused() {
+    let world = &mut World::new();
+    let inputs = [
+        world.write("a.csv", "region,amount\nN,1\n"),
+        world.write("b.csv", "Region,Amount\nS,2\n"),
+    ];
+    let job = builtin("groupby", &[("agg", "sum(amount)")]);
+    refused(world, &job, &inputs, "`Amount` is a different column");
+    let both = [world.write("c.csv", "Amount,amount\n1,2\n")];
+    check(world, &job, &both, "sum(amount)\n2\n");
+}
