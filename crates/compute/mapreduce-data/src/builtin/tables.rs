@@ -106,10 +106,10 @@ pub(super) fn column(schema: &Schema, name: &str, is_key: bool) -> Result<usize,
     }
 }
 
-/// Rejects text in a column of numbers. It would sort above every number.
+/// Rejects other values in a column of numbers. They would sort above every number.
 pub(super) fn check_order(column: &Column, cell: &Cell<'_>) -> Result<(), UserError> {
     if column.kind == Kind::Number
-        && cell.kind() == Kind::Text
+        && !matches!(cell.kind(), Kind::Null | Kind::Number)
         && Number::parse(cell.text()).is_none()
     {
         return Err(not_a_number(&column.name, cell));

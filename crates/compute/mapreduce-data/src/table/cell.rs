@@ -29,6 +29,13 @@ pub struct Row<'a> {
     pub extra: Vec<(Cow<'a, str>, Cell<'a>)>,
 }
 
+/// Whether a CSV field is this text, with or without quotes.
+#[inline]
+pub(super) fn is_spelled(field: &[u8], text: &str) -> bool {
+    field == text.as_bytes()
+        || matches!(field, [b'"', inner @ .., b'"'] if inner == text.as_bytes())
+}
+
 impl<'a> Cell<'a> {
     /// A missing value.
     pub const NULL: Self = Self {
@@ -48,7 +55,7 @@ impl<'a> Cell<'a> {
     /// A CSV field, as text or null.
     pub(super) fn of_field(field: &'a [u8], delimiter: u8, null: Option<&str>) -> Self {
         let text = fields::unquote(field);
-        let is_null = text.is_empty() || null.is_some_and(|null| null.as_bytes() == field);
+        let is_null = text.is_empty() || null.is_some_and(|null| is_spelled(field, null));
         let is_unclosed = field.first() == Some(&b'"') && text.len() == field.len();
         let cell = if is_null {
             Self::NULL

@@ -5,6 +5,7 @@
 
 use crate::fields;
 use crate::table::cell::check_utf8;
+use crate::table::cell::is_spelled;
 use crate::table::digits::{write_float, write_integer};
 use crate::table::number::{FIXED_ONE, Number, fixed_of_float, fixed_of_text};
 use crate::table::{Cell, Dialect, Kind};
@@ -30,7 +31,7 @@ pub(crate) enum Value<'a> {
 impl<'a> Value<'a> {
     #[inline]
     pub(super) fn of_field(field: &'a [u8], delimiter: u8, null: Option<&str>) -> Self {
-        if matches!(field, b"" | b"\"\"") || null.is_some_and(|null| null.as_bytes() == field) {
+        if matches!(field, b"" | b"\"\"") || null.is_some_and(|null| is_spelled(field, null)) {
             return Self::Missing(field, delimiter);
         }
         Self::Field(field, delimiter)

@@ -314,3 +314,26 @@ fn a_name_that_files_spell_in_different_cases_is_refused() {
     let both = [world.write("c.csv", "Amount,amount\n1,2\n")];
     check(world, &job, &both, "sum(amount)\n2\n");
 }
+
+#[test]
+fn the_null_text_may_be_quoted() {
+    let world = &mut World::new();
+    let input = [world.write("a.csv", "\"k\",\"v\"\n\"a\",\"1\"\n\"b\",\"NA\"\n")];
+    let job = builtin("groupby", &[("agg", "count(v),sum(v)"), ("null", "NA")]);
+    check(world, &job, &input, "count(v),sum(v)\n1,1\n");
+}
+
+#[test]
+fn a_late_boolean_or_array_is_not_the_largest_number() {
+    let world = World::new();
+    for late in ["true", "[1]"] {
+        let rows = format!("{}{{\"v\":{late}}}\n", "{\"v\":1}\n".repeat(1_200));
+        let input = [world.write("a.jsonl", rows)];
+        for job in [
+            builtin("groupby", &[("agg", "max(v)")]),
+            builtin("top", &[("by", "v")]),
+        ] {
+            refused(&world, &job, &input, "is not a number");
+        }
+    }
+}
