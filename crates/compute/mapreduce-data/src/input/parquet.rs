@@ -110,7 +110,11 @@ fn invalid(error: ParquetError) -> io::Error {
 fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
     guard::quietly(read).map_or_else(
         |panic| {
-            let text = format!("it is damaged, or the Parquet reader has a bug: {panic}");
+            let cause = match panic.starts_with("not implemented") {
+                true => "a column has an unsupported type, such as INTERVAL: drop or cast it",
+                false => "it is damaged, or the Parquet reader has a bug",
+            };
+            let text = format!("{cause}: {panic}");
             Err(io::Error::new(io::ErrorKind::InvalidData, text))
         },
         |result| result.map_err(invalid),

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::de::IgnoredAny;
+
 use crate::error::InputError;
 use crate::input;
 use crate::split::{Format, Split};
@@ -167,7 +169,13 @@ impl Decoder {
             Layout::Json { index, is_parquet } => {
                 let Some(members) = json::members(record) else {
                     check_utf8(record)?;
-                    return Err("the line is not a JSON object".to_owned());
+                    // Only half of a surrogate pair passes this parser and fails as a string.
+                    let is_object = record.trim_ascii().starts_with(b"{")
+                        && serde_json::from_slice::<IgnoredAny>(record).is_ok();
+                    return Err(match is_object {
+                        true => "a string has half of a surrogate pair, such as \\ud83d".to_owned(),
+                        false => "the line is not a JSON object".to_owned(),
+                    });
                 };
                 for (name, cell) in members {
                     match index.get(&*name) {

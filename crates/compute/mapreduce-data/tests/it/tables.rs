@@ -337,3 +337,11 @@ fn a_late_boolean_or_array_is_not_the_largest_number() {
         }
     }
 }
+
+#[test]
+fn half_of_a_surrogate_pair_is_named() {
+    let world = World::new();
+    let input = [world.write("a.jsonl", "{\"a\":1}\n{\"a\":1,\"b\":\"\\ud83d\"}\n")];
+    let job = builtin("convert", &[("output", "csv")]);
+    refused(&world, &job, &input, "half of a surrogate pair");
+}
