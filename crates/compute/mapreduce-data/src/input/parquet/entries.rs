@@ -125,7 +125,7 @@ pub(super) fn read_with_library(
             push_integers(read(reader, count, wanted)?, column, out)?;
         }
         (ColumnReader::FloatColumnReader(reader), Entries::Floats(out)) => {
-            out.extend(read(reader, count, wanted)?.map(f64::from));
+            out.extend(read(reader, count, wanted)?.map(json::widen));
         }
         (ColumnReader::DoubleColumnReader(reader), Entries::Floats(out)) => {
             out.extend(read(reader, count, wanted)?);

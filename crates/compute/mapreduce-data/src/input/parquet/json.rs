@@ -195,8 +195,21 @@ fn scalar(field: &Field, node: Option<&Type>) -> Value {
         (Field::Float16(value), _) if !value.is_finite() => not_finite(value.to_f64()),
         (Field::Float(value), _) if !value.is_finite() => not_finite(f64::from(*value)),
         (Field::Double(value), _) if !value.is_finite() => not_finite(*value),
+        (Field::Float(value), _) => return widen(*value).into(),
         _ => return field.to_json_value(),
     })
+}
+
+/// The double with the same shortest decimal text: 0.1, where a cast gives 0.10000000149011612.
+pub(super) fn widen(value: f32) -> f64 {
+    if !value.is_finite() {
+        return value.into();
+    }
+    let mut text = io::Cursor::new([0; 32]);
+    serde_json::to_writer(&mut text, &value).expect("a float has at most 24 characters");
+    let text = &text.get_ref()[..usize::try_from(text.position()).expect("at most 32")];
+    let number = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
+    number.expect("a finite float is written as a number")
 }
 
 const fn digits(unit: TimeUnit) -> u32 {
@@ -236,6 +249,16 @@ mod tests {
         let mut text = Vec::new();
         write_value(field, None, &mut text).unwrap();
         serde_json::from_slice(&text).unwrap()
+    }
+
+    #[test]
+    fn a_float_keeps_its_digits_and_its_value() {
+        assert_eq!(value(&Field::Float(19.99)).to_string(), "19.99");
+        for bits in (0..=u32::MAX).step_by(100_003).chain([1 << 31]) {
+            let float = f32::from_bits(bits);
+            let back: f32 = widen(float).to_string().parse().unwrap();
+            assert!(back.to_bits() == bits || float.is_nan(), "{float}");
+        }
     }
 
     #[test]

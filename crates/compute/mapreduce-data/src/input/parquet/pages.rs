@@ -12,6 +12,7 @@ use parquet::schema::types::ColumnDescPtr;
 
 use crate::input::parquet::entries::{self, index_rows};
 use crate::input::parquet::hybrid::Hybrid;
+use crate::input::parquet::json::widen;
 use crate::table::{Entries, Texts, Vector};
 
 /// Reads one column chunk.
@@ -197,7 +198,7 @@ fn read_plain(
         (Physical::FLOAT, Entries::Floats(out)) => {
             let bytes = take(page, 4 * count)?;
             let values = bytes.as_chunks().0.iter().copied().map(f32::from_le_bytes);
-            out.extend(values.map(f64::from));
+            out.extend(values.map(widen));
             Ok(())
         }
         (Physical::DOUBLE, Entries::Floats(out)) => {
