@@ -33,7 +33,7 @@ pub use together::{
 
 #[cfg(feature = "parquet")]
 pub(crate) use parquet::{
-    Batches, decimals as parquet_decimals, fuzz as fuzz_parquet,
+    Batches, Declared, declared as parquet_declared, fuzz as fuzz_parquet,
     fuzz_samples as fuzz_parquet_samples, subdivide,
 };
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
+use std::sync::Arc;
 
-use parquet::basic::ConvertedType;
+use parquet::basic::{ConvertedType, Type as Physical};
 use parquet::errors::ParquetError;
 use parquet::file::reader::FileReader as _;
 use parquet::record::reader::RowIter;
@@ -69,21 +70,37 @@ pub(super) fn columns(split: &Split) -> Result<Vec<(Column, Option<u32>)>, Input
     columns.map_err(|error| InputError::io(&split.location, error))
 }
 
-/// The precision and scale of a file's top-level decimal columns, by name.
-pub(crate) fn decimals(split: &Split) -> Result<BTreeMap<String, (i32, i32)>, InputError> {
+/// The type that a file gives a column of numbers or booleans.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Declared {
+    Boolean,
+    Integer,
+    Float,
+    /// The precision and scale.
+    Decimal(i32, i32),
+}
+
+/// The types of a file's top-level columns of numbers and booleans, by name.
+pub(crate) fn declared(split: &Split) -> Result<BTreeMap<String, Declared>, InputError> {
+    let of = |field: &Type| match json::kind(field) {
+        Kind::Boolean => Some(Declared::Boolean),
+        Kind::Number if field.get_basic_info().converted_type() == ConvertedType::DECIMAL => {
+            Some(Declared::Decimal(field.get_precision(), field.get_scale()))
+        }
+        Kind::Number => Some(match field.get_physical_type() {
+            Physical::INT32 | Physical::INT64 => Declared::Integer,
+            _ => Declared::Float,
+        }),
+        _ => None,
+    };
     let chunks = Chunks::open(&split.location, split.file_len)?;
-    let decimals = guarded(|| {
+    let types = guarded(|| {
         let reader = TableFile::open(chunks, |_| false)?;
         let fields = reader.metadata().file_metadata().schema().get_fields();
-        let decimals = fields.iter().filter(|field| {
-            json::kind(field) == Kind::Number
-                && field.get_basic_info().converted_type() == ConvertedType::DECIMAL
-        });
-        let digits = |field: &Type| (field.get_precision(), field.get_scale());
-        let named = decimals.map(|field| (field.name().to_owned(), digits(field)));
-        Ok(named.collect())
+        let named = |field: &Arc<Type>| Some((field.name().to_owned(), of(field)?));
+        Ok(fields.iter().filter_map(named).collect())
     });
-    decimals.map_err(|error| InputError::io(&split.location, error))
+    types.map_err(|error| InputError::io(&split.location, error))
 }
 
 /// The rows of a split's row groups as lines.

@@ -9,6 +9,7 @@ use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 use parquet::schema::printer::print_schema;
 
+use crate::parquet_types::copy;
 use crate::world::{World, builtin};
 
 fn write(world: &World, name: &str, kind: &str, values: &[i64]) -> String {
@@ -94,6 +95,18 @@ fn text_is_a_decimal_only_if_a_double_would_change_it() {
         let input = world.write("a.csv", format!("x\n{}\n", given.replace(' ', "\n")));
         check(&world, &[input], kind, values);
     }
+}
+
+#[test]
+fn a_column_without_values_keeps_its_type() {
+    let mut world = World::new();
+    world.partitions = 1;
+    let input = [copy(&world, "empty", "empty.parquet")];
+    let bytes = world.run(&builtin("convert", &[("output", "parquet")]), &input);
+    let output = File::open(world.write("converted.parquet", bytes.concat())).unwrap();
+    let file = SerializedFileReader::new(output).unwrap();
+    let id = file.metadata().file_metadata().schema_descr().column(0);
+    assert_eq!(id.physical_type(), parquet::basic::Type::INT64);
 }
 
 /// The two steps of `groupby --arg output=parquet`.

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{Output, Reducer, Values};
-use crate::input::{Reader, parquet_decimals};
+use crate::input::{Declared, Reader, parquet_declared};
 use crate::progress::Cancel;
 use crate::split::{Format, Split};
 use crate::table::number::Number;
@@ -149,19 +149,24 @@ impl Observed {
         self.is_float |= other.is_float;
     }
 
-    /// `declared` is the column's precision and scale, if it is a decimal in the input.
-    fn column_type(self, declared: Option<(i32, i32)>) -> ColumnType {
+    /// `declared` is the column's type in the input. Except for a decimal, it counts only if the
+    /// column has no value.
+    fn column_type(self, declared: Option<Declared>) -> ColumnType {
         let digits = [self.whole + self.scale, self.scale].map(i32::try_from);
         let needs_decimal =
             self.kind == ColumnType::Double && self.is_too_precise && !self.is_float;
         match (declared, digits) {
-            (Some((precision @ ..=DECIMAL_DIGITS_MAX, scale)), _) => {
+            (Some(Declared::Decimal(precision @ ..=DECIMAL_DIGITS_MAX, scale)), _) => {
                 ColumnType::Decimal(precision, scale)
             }
             (_, [Ok(precision @ ..=DECIMAL_DIGITS_MAX), Ok(scale)]) if needs_decimal => {
                 ColumnType::Decimal(precision, scale)
             }
-            (Some(_), _) if needs_decimal => ColumnType::String,
+            (Some(Declared::Decimal(..)), _) if needs_decimal => ColumnType::String,
+            _ if self.kind != ColumnType::Null => self.kind,
+            (Some(Declared::Boolean), _) => ColumnType::Boolean,
+            (Some(Declared::Integer), _) => ColumnType::Int64,
+            (Some(Declared::Float), _) => ColumnType::Double,
             _ => self.kind,
         }
     }
@@ -248,31 +253,32 @@ pub(super) fn infer_types(
         schema.push_key(name);
         types.push(observed);
     }
-    let decimals = declared_decimals(splits)?;
+    let declared = declared_types(splits)?;
     let types: Vec<ColumnType> = (types.into_iter().zip(schema.names()))
-        .map(|(observed, name)| observed.column_type(decimals.get(name).copied()))
+        .map(|(observed, name)| observed.column_type(declared.get(name).copied()))
         .collect();
     let types = serde_json::to_string(&types).expect("types are plain data");
     Ok((schema, types))
 }
 
-/// The columns that are Parquet decimals in every file, with a precision and scale that hold all.
-fn declared_decimals(splits: &[Split]) -> Result<BTreeMap<String, (i32, i32)>, TaskError> {
-    let mut common: Option<BTreeMap<String, (i32, i32)>> = None;
+/// The columns that have the same Parquet type in every file. Decimals get a precision and scale
+/// that hold all.
+fn declared_types(splits: &[Split]) -> Result<BTreeMap<String, Declared>, TaskError> {
+    let mut common: Option<BTreeMap<String, Declared>> = None;
     for file in splits.chunk_by(|a, b| a.location == b.location) {
         if file[0].format != Format::Parquet || common.as_ref().is_some_and(BTreeMap::is_empty) {
             return Ok(BTreeMap::new());
         }
-        let own = parquet_decimals(&file[0])?;
+        let own = parquet_declared(&file[0])?;
         let common = common.get_or_insert_with(|| own.clone());
-        common.retain(|name, (precision, scale)| {
-            let Some(&(own_precision, own_scale)) = own.get(name) else {
-                return false;
-            };
-            let whole = (*precision - *scale).max(own_precision - own_scale);
-            *scale = own_scale.max(*scale);
-            *precision = whole.saturating_add(*scale);
-            true
+        common.retain(|name, known| match (known, own.get(name)) {
+            (Declared::Decimal(precision, scale), Some(&Declared::Decimal(digits, own_scale))) => {
+                let whole = (*precision - *scale).max(digits - own_scale);
+                *scale = own_scale.max(*scale);
+                *precision = whole.saturating_add(*scale);
+                true
+            }
+            (known, own) => own == Some(&*known),
         });
     }
     Ok(common.unwrap_or_default())
