@@ -177,6 +177,7 @@ pub struct Region {
     pending_records: VecDeque<PendingRecord>,
     tickets: u64,
     upkept: Instant,
+    is_collection_behind: bool,
     /// Samples of the feed's last position, which give the age of unacknowledged changes.
     marks: VecDeque<(Instant, u64)>,
     records: VecDeque<(u64, Record)>,
@@ -286,6 +287,7 @@ impl Region {
             pending_records: VecDeque::new(),
             tickets: 0,
             upkept: moment.now,
+            is_collection_behind: false,
             marks: VecDeque::new(),
             records: VecDeque::new(),
             downs: VecDeque::new(),

@@ -16,6 +16,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Tombstones collected in one round.
 const COLLECTED_MAX: usize = 100_000;
+/// Overwritten tombstones that may stay in the queue, besides one for each current tombstone.
+const SUPERSEDED_MAX: usize = 1_024;
 
 /// An idempotency record is kept this long, unless there are more than [`RECEIPTS_MAX`].
 const RECEIPT_LASTS: Duration = Duration::from_hours(24);
@@ -44,13 +46,19 @@ impl Region {
         self.accept_forwarded();
         self.inquire(moment);
         self.expire(moment);
-        if moment.now.since(self.upkept) < PAUSE {
+        self.drop_superseded();
+        let is_due = moment.now.since(self.upkept) >= PAUSE;
+        if (is_due || self.is_collection_behind)
+            && (moment.now >= self.membership.keeps_until || !self.is_solitary())
+        {
+            self.collect();
+            // A backlog is collected at every tick, or fast deletions would outrun the rounds.
+            self.is_collection_behind = self.tombstones.len() > COLLECTED_MAX;
+        }
+        if !is_due {
             return;
         }
         self.upkept = moment.now;
-        if moment.now >= self.membership.keeps_until || !self.is_solitary() {
-            self.collect();
-        }
         self.inherit(moment);
         self.suspect(moment);
         let peers = &self.peers;
@@ -78,6 +86,18 @@ impl Region {
         }
         if !deletions.is_empty() {
             self.log_changes(deletions, None);
+        }
+    }
+
+    /// Removes overwritten tombstones from the queue once they are most of it. Collection passes
+    /// them only while every region is reachable.
+    fn drop_superseded(&mut self) {
+        if self.tombstones.len() > 2 * self.table.deleted() + SUPERSEDED_MAX {
+            let table = &self.table;
+            self.tombstones.retain(|it| {
+                let row = table.row(it.key.space, &it.key.name);
+                row.is_some_and(|row| row.stamp == it.entry.stamp)
+            });
         }
     }
 
@@ -161,5 +181,31 @@ impl Region {
         let since = self.marks.get(mark).map_or(now, |(at, _)| *at);
         let age = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
         (count, if count == 0 { 0 } else { age })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::change::{Key, Space};
+    use crate::region::Config;
+    use crate::{Life, State};
+
+    #[test]
+    fn deleting_one_key_again_and_again_takes_bounded_memory_while_a_region_is_silent() {
+        let mut config = Config::new("eu", "eu", Life::new(1));
+        config.joins = vec!["us".into()];
+        let (now, wall_ms) = (Instant::EPOCH, 1_800_000_000_000);
+        let moment = Moment { now, wall_ms };
+        let mut region = Region::new(config, State::new(0), moment);
+        for name in core::iter::once("once").chain(["hot"; 10_000]) {
+            let (space, name) = (Space::Value, name.into());
+            let change = region.write(moment, Key { space, name }, None);
+            region.apply_change(&change);
+        }
+        assert_eq!(region.tombstones.len(), 10_001);
+        region.upkeep(moment);
+        let names: Vec<_> = region.tombstones.iter().map(|it| &it.key.name).collect();
+        assert_eq!(names, ["once", "hot"]);
     }
 }
