@@ -102,9 +102,20 @@ impl Region {
 
     /// Whether a member may be at a `--join` address that has not answered yet.
     pub(super) fn awaits(&self, seed: &Seed) -> bool {
-        !seed.is_found
-            && !seed.is_other_store
-            && Meta::Vacated.get(&self.table, &seed.address).is_none()
+        !seed.is_found && !seed.is_other_store && !self.is_vacated(&seed.address)
+    }
+
+    /// Whether the region at an address was forgotten. A copy's record may be stale, because a new
+    /// region may have joined there since. Any other member would know that region.
+    fn is_vacated(&self, address: &str) -> bool {
+        let row = self
+            .table
+            .row(Space::Region, &Meta::Vacated.key(address).name);
+        row.filter(|row| row.value.is_some()).is_some_and(|row| {
+            self.membership.standing == Standing::Member
+                || !self.peers.is_empty()
+                || row.stamp.origin.life() == self.config.life
+        })
     }
 
     /// Elects heirs, and takes over the coins that this region inherits.

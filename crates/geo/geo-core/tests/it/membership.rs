@@ -146,6 +146,28 @@ fn such_a_copy_with_join_does_not_spend_however_long_it_is_partitioned() {
 }
 
 #[test]
+fn a_copy_waits_for_a_join_address_whose_earlier_region_was_forgotten() {
+    let mut world = store(&["eu", "us"]);
+    world.pairs.remove("us");
+    forget(&mut world, "eu", "us");
+    deposit(&mut world, "eu", 100);
+    world.run(20 * SECOND);
+    let copy = world.pairs["eu"].log.clone();
+    world.add_at("us", "west", &["eu"]);
+    world.run(5 * SECOND);
+    spend(&mut world, "eu", 100).unwrap();
+    world.run(SECOND);
+    world.is_cut = true;
+    world.restore_joining("eu", copy, &["us"]);
+    world.run(100 * SECOND);
+    assert_eq!(spend(&mut world, "eu", 100), Err(AccountError::Unconfirmed));
+    world.is_cut = false;
+    world.run(10 * SECOND);
+    let second = spend(&mut world, "eu", 100);
+    assert_eq!(second, Err(AccountError::TooLittle(0)));
+}
+
+#[test]
 fn a_copy_of_the_only_region_spends_after_a_wait() {
     let mut world = store(&["eu"]);
     deposit(&mut world, "eu", 100);
