@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use actors::ActorRef;
-use geo_core::{Life, PeerStatus};
+use geo_core::{Life, PeerStatus, Warning};
 use geo_redis::{Progress, Reclaimer};
 use tokio::time::{Instant, sleep};
 
@@ -78,5 +78,7 @@ impl Expiry {
 
 fn is_healthy(health: &Health) -> bool {
     let is_current = |it: &PeerStatus| it.is_heard && it.has.1.max(it.lacks.1) <= LAG_MS_MAX;
-    health.warnings.is_empty() && health.status.peers.iter().all(is_current)
+    // A region of another store can never write to this one.
+    let is_harmless = |it: &Warning| matches!(it, Warning::OtherStore(_));
+    health.warnings.iter().all(is_harmless) && health.status.peers.iter().all(is_current)
 }
