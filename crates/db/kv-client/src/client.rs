@@ -49,7 +49,7 @@ pub use kv_proto::shard::v1::{
 };
 pub use options::{EnvironmentError, Options};
 pub use outcome::{Failed, Outcome};
-use session::{Sessions, Write};
+use session::{Sessions, Slots, Write};
 pub use users::{User, UserScope};
 pub use watch::Watch;
 
@@ -80,6 +80,8 @@ struct Sent<R> {
     outcome: Outcome<R>,
     /// An attempt got no reply, so it may still be in flight, for example in a paused node.
     may_arrive_again: bool,
+    /// If it succeeded, the slots in the group of its saved reply.
+    slots: Option<Slots>,
 }
 
 /// The condition of a [`Client::compare_and_set`].
@@ -514,7 +516,7 @@ impl Client {
         // duplicate that arrived after that would be executed. So if one may be in flight, the
         // session is not reused and is left to expire.
         if !sent.may_arrive_again {
-            self.sessions.give_back(session, key);
+            self.sessions.give_back(session, key, sent.slots);
         }
         sent.outcome
     }
@@ -550,6 +552,7 @@ impl Client {
             return Sent {
                 outcome: Outcome::Rejected(Failed::new(&Status::invalid_argument(text))),
                 may_arrive_again: false,
+                slots: None,
             };
         }
         let deadline = Instant::now() + self.timeout;
@@ -574,6 +577,7 @@ impl Client {
                 Ok(response) => {
                     self.channels.learn(response.metadata());
                     return Sent {
+                        slots: Some(Slots::named_in(response.metadata())),
                         outcome: Outcome::Committed(response.into_inner()),
                         may_arrive_again,
                     };
@@ -606,6 +610,7 @@ impl Client {
                 return Sent {
                     outcome,
                     may_arrive_again,
+                    slots: None,
                 };
             }
             self.move_on(&target, &status, &mut backoff).await;

@@ -1,5 +1,6 @@
 //! The service `Kv`.
 
+use core::ops::RangeInclusive;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use kv_core::{Batch, Reply, ReplyError};
 use kv_node::accounts::scope_tokens;
 use kv_node::node::{Freshness, Handle, Scope};
 use kv_proto::kv::v1 as pb;
+use kv_proto::reason::SLOTS_KEY;
 use pb::operation::Operation;
 use pb::operation_result::Result as OperationResult;
 use prost::Message as _;
@@ -47,13 +49,14 @@ type Answer<T> = Result<Response<T>, Status>;
 impl pb::kv_server::Kv for KvService {
     async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
         let (metadata, _, body) = request.into_parts();
+        let slots = self.session_slots(body.once.as_ref(), &body.key);
         let answer = within(&metadata, async {
             match self.one(Operation::Put(body)).await? {
                 OperationResult::Put(done) => Ok(done),
                 other => Err(unexpected(&other)),
             }
         });
-        self.counted(Method::Put, 1, answer.await)
+        with_slots(self.counted(Method::Put, 1, answer.await), slots)
     }
 
     async fn get(&self, request: Request<pb::GetRequest>) -> Answer<pb::GetResponse> {
@@ -79,24 +82,27 @@ impl pb::kv_server::Kv for KvService {
 
     async fn append(&self, request: Request<pb::AppendRequest>) -> Answer<pb::AppendResponse> {
         let (metadata, _, body) = request.into_parts();
+        let slots = self.session_slots(body.once.as_ref(), &body.key);
         let answer = within(&metadata, async {
             match self.one(Operation::Append(body)).await? {
                 OperationResult::Append(done) => Ok(done),
                 other => Err(unexpected(&other)),
             }
         });
-        self.counted(Method::Append, 1, answer.await)
+        with_slots(self.counted(Method::Append, 1, answer.await), slots)
     }
 
     async fn delete(&self, request: Request<pb::DeleteRequest>) -> Answer<pb::DeleteResponse> {
         let (metadata, _, body) = request.into_parts();
+        let slots =
+            self.session_slots(body.once.as_ref(), body.keys.first().map_or(&[], |key| key));
         let answer = within(&metadata, async {
             match self.one(Operation::Delete(body)).await? {
                 OperationResult::Delete(done) => Ok(done),
                 other => Err(unexpected(&other)),
             }
         });
-        self.counted(Method::Delete, 1, answer.await)
+        with_slots(self.counted(Method::Delete, 1, answer.await), slots)
     }
 
     async fn compare_and_set(
@@ -104,13 +110,14 @@ impl pb::kv_server::Kv for KvService {
         request: Request<pb::CompareAndSetRequest>,
     ) -> Answer<pb::CompareAndSetResponse> {
         let (metadata, _, body) = request.into_parts();
+        let slots = self.session_slots(body.once.as_ref(), &body.key);
         let answer = within(&metadata, async {
             match self.one(Operation::CompareAndSet(body)).await? {
                 OperationResult::CompareAndSet(done) => Ok(done),
                 other => Err(unexpected(&other)),
             }
         });
-        self.counted(Method::CompareAndSet, 1, answer.await)
+        with_slots(self.counted(Method::CompareAndSet, 1, answer.await), slots)
     }
 
     async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListResponse> {
@@ -139,13 +146,19 @@ impl pb::kv_server::Kv for KvService {
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
         let (metadata, _, body) = request.into_parts();
         let count = (body.success.len() + body.failure.len()) as u64;
+        let mut slots = None;
         let answer = within(&metadata, async {
             let mut batch = Batch::new();
             txn::encode(&body, &mut batch)?;
+            if self.handle.database().is_sharded() {
+                let key = batch.each().find_map(|(command, _)| command.first_key());
+                slots = self.session_slots(body.once.as_ref(), key.unwrap_or_default());
+            }
             let replies = self.execute(batch).await?;
             txn::decode(&body, replies)
         });
-        self.counted(Method::Txn, count, answer.await)
+        let answer = answer.await;
+        with_slots(self.counted(Method::Txn, count, answer), slots)
     }
 
     async fn batch(&self, request: Request<pb::BatchRequest>) -> Answer<pb::BatchResponse> {
@@ -195,6 +208,13 @@ impl KvService {
             status::name_leader(response.metadata_mut(), &self.handle);
         }
         answer
+    }
+
+    /// The slots in which the next write of a session frees the reply to its write of `key`.
+    fn session_slots(&self, once: Option<&pb::Once>, key: &[u8]) -> Option<RangeInclusive<u16>> {
+        let database = self.handle.database();
+        let is_wanted = database.is_sharded() && once.is_some_and(|once| once.sequence > 0);
+        is_wanted.then(|| database.slots_around(key))?
     }
 
     /// Counts operations of a pipeline, which is one call however long it lasts.
@@ -412,6 +432,15 @@ impl KvService {
             results.push(result);
         }
     }
+}
+
+fn with_slots<T>(mut answer: Answer<T>, slots: Option<RangeInclusive<u16>>) -> Answer<T> {
+    if let (Ok(response), Some(slots)) = (&mut answer, slots) {
+        let value = format!("{}-{}", slots.start(), slots.end()).parse();
+        let value = value.expect("digits are valid metadata");
+        response.metadata_mut().insert(SLOTS_KEY, value);
+    }
+    answer
 }
 
 /// Validates a read before its path is chosen, so that every topology refuses the same ones.

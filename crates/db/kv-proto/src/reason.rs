@@ -10,6 +10,10 @@ use tonic::{Code, Status};
 /// The metadata key under which an error names the leader's gRPC listener.
 pub const LEADER_KEY: &str = "kontiki-leader";
 
+/// The metadata key under which a sharded cluster answers a write of a session with the adjacent
+/// slots that are in the group of its saved reply, as `FIRST-LAST`.
+pub const SLOTS_KEY: &str = "kontiki-slots";
+
 /// The metadata key and value by which the server vouches that a failed write was not executed.
 pub const OUTCOME_KEY: &str = "kontiki-outcome";
 

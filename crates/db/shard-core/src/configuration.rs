@@ -1,5 +1,6 @@
 //! A slot configuration and its transitions.
 
+use core::ops::RangeInclusive;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::shards::{Phase, Underway};
@@ -150,6 +151,12 @@ impl Configuration {
     #[must_use]
     pub fn holder(&self, slot: u16) -> GroupId {
         self.held.of(slot)
+    }
+
+    /// The adjacent slots that have the same owner as this one.
+    #[must_use]
+    pub fn held_with(&self, slot: u16) -> RangeInclusive<u16> {
+        self.held.around(slot)
     }
 
     /// The slots that are assigned to a group.

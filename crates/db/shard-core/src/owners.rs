@@ -2,7 +2,7 @@
 //!
 //! A flat array would take 128 KiB, and cost the router a cache miss for every key.
 
-use core::ops::Range;
+use core::ops::{Range, RangeInclusive};
 use std::collections::BTreeMap;
 
 use kv_core::{SLOT_COUNT, SlotSet};
@@ -32,6 +32,13 @@ impl Owners {
     #[inline]
     pub(crate) fn of(&self, slot: u16) -> GroupId {
         self.run_of(slot).expect("slots are below SLOT_COUNT").1
+    }
+
+    /// The run that contains a slot.
+    pub(crate) fn around(&self, slot: u16) -> RangeInclusive<u16> {
+        let nth = self.runs.partition_point(|(last, _)| *last < slot);
+        let before = nth.checked_sub(1).map(|before| self.runs[before].0);
+        before.map_or(0, |last| last + 1)..=self.runs[nth].0
     }
 
     /// The group of each slot, in the order of the slots.

@@ -3,8 +3,8 @@
 //! A server session accepts one write at a time, so a client has one session per write in flight.
 //! Each write takes an idle session or starts one, and returns it when its outcome is known.
 //!
-//! A write discards the session's previous reply only if that is in the same group. Groups own
-//! ranges of slots, so a client with many sessions keeps each within one range.
+//! A write discards the session's previous reply only if that is in the same group. So a
+//! sharded cluster names the range of slots around each reply, and the session stays within it.
 
 use core::sync::atomic::{AtomicU32, Ordering};
 use std::collections::BTreeMap;
@@ -15,16 +15,12 @@ use std::time::SystemTime;
 use bytes::{BufMut, Bytes, BytesMut};
 use kv_core::{SLOT_COUNT, hash_slot};
 use kv_proto::kv::v1 as pb;
+use kv_proto::reason::SLOTS_KEY;
 use parking_lot::Mutex;
+use tonic::metadata::MetadataMap;
 
 /// The most idle sessions that are kept for one range. Further ones are left to expire.
 const FREE_MAX: usize = 1_024;
-
-/// The number of ranges of slots.
-const RANGES: u16 = 64;
-
-/// A client with no more sessions uses them for any range, so that it has few saved replies.
-const SHARED_MAX: u32 = 16;
 
 /// A request that can carry an idempotency key.
 pub(super) trait Write: Clone {
@@ -45,13 +41,37 @@ struct Inner {
     /// The prefix of all its session ids, unique to this client.
     id: Bytes,
     begun: AtomicU32,
-    /// The idle sessions of each range.
-    free: Mutex<BTreeMap<u16, Vec<Session>>>,
+    /// The idle sessions of each range that has some. Ranges overlap after a migration.
+    free: Mutex<BTreeMap<Slots, Vec<Session>>>,
 }
 
-/// One session, with the idempotency key of its next write.
+/// Adjacent slots of one group.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Slots {
+    first: u16,
+    last: u16,
+}
+
+impl Slots {
+    const ALL: Self = Self {
+        first: 0,
+        last: SLOT_COUNT - 1,
+    };
+
+    /// The slots that the answer to a write names. An unsharded cluster names none.
+    pub(super) fn named_in(metadata: &MetadataMap) -> Self {
+        let parse = || {
+            let (first, last) = metadata.get(SLOTS_KEY)?.to_str().ok()?.split_once('-')?;
+            let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+            Some(Self { first, last })
+        };
+        parse().unwrap_or(Self::ALL)
+    }
+}
+
+/// One session, with the idempotency key of its next write and the slots that this may go to.
 #[derive(Debug)]
-pub(super) struct Session(pb::Once);
+pub(super) struct Session(pb::Once, Slots);
 
 impl Sessions {
     pub(super) fn new() -> Self {
@@ -64,40 +84,41 @@ impl Sessions {
 
     /// Takes an idle session for a write to `key`, or starts one.
     pub(super) fn take(&self, key: &[u8]) -> Session {
-        let free = self
-            .0
-            .free
-            .lock()
-            .get_mut(&self.range_of(key))
-            .and_then(Vec::pop);
-        if let Some(session) = free {
+        if let Some(session) = self.take_idle(hash_slot(key)) {
             return session;
         }
         let mut name = BytesMut::from(&*self.0.id);
         name.put_u32_le(self.0.begun.fetch_add(1, Ordering::Relaxed));
-        Session(pb::Once {
+        let once = pb::Once {
             session: name.freeze(),
             sequence: 1,
             previous_key: Bytes::new(),
-        })
+        };
+        Session(once, Slots::ALL)
+    }
+
+    fn take_idle(&self, slot: u16) -> Option<Session> {
+        let mut ranges = self.0.free.lock();
+        let (first, last) = (slot, u16::MAX);
+        let mut before = ranges.range_mut(..=Slots { first, last });
+        let (&slots, free) = before.rfind(|(slots, _)| slots.last >= slot)?;
+        let session = free.pop();
+        if free.is_empty() {
+            ranges.remove(&slots);
+        }
+        session
     }
 
     /// Returns a session to the pool. Its write, to `key`, was sent once and has a known outcome.
-    pub(super) fn give_back(&self, mut session: Session, key: Bytes) {
+    /// `slots` is `None` if it failed.
+    pub(super) fn give_back(&self, mut session: Session, key: Bytes, slots: Option<Slots>) {
         session.0.sequence += 1;
-        let range = self.range_of(&key);
         session.0.previous_key = key;
+        session.1 = slots.unwrap_or(session.1);
         let mut ranges = self.0.free.lock();
-        let free = ranges.entry(range).or_default();
+        let free = ranges.entry(session.1).or_default();
         if free.len() < FREE_MAX {
             free.push(session);
-        }
-    }
-
-    fn range_of(&self, key: &[u8]) -> u16 {
-        match self.0.begun.load(Ordering::Relaxed) > SHARED_MAX {
-            true => hash_slot(key) / (SLOT_COUNT / RANGES),
-            false => 0,
         }
     }
 }
@@ -171,27 +192,33 @@ fn first_key_of_txn(request: &pb::TxnRequest) -> Option<Bytes> {
 mod tests {
     use super::*;
 
-    /// Writes `count` keys at a time. Returns the sessions begun, and the writes that changed range.
-    fn write_concurrently(count: u32) -> (u32, usize) {
-        let (sessions, mut changes) = (Sessions::new(), 0);
-        let range = |key: &[u8]| hash_slot(key) / (SLOT_COUNT / RANGES);
+    /// Writes `count` keys at a time to groups of `width` slots. Returns the sessions begun.
+    fn write_concurrently(count: u32, width: u16) -> u32 {
+        let sessions = Sessions::new();
+        let group = |key: &[u8]| hash_slot(key) / width;
         for round in 0..100 {
             let keys = (0..count).map(|nth| Bytes::from(format!("{round}:{nth}")));
             let taken: Vec<_> = keys.map(|key| (sessions.take(&key), key)).collect();
             for (session, key) in taken {
                 let once = session.name();
-                changes +=
-                    usize::from(once.sequence > 1 && range(&once.previous_key) != range(&key));
-                sessions.give_back(session, key);
+                assert!(once.sequence == 1 || group(&once.previous_key) == group(&key));
+                let mut metadata = MetadataMap::new();
+                if width < SLOT_COUNT {
+                    let first = group(&key) * width;
+                    let slots = format!("{first}-{}", first + width - 1);
+                    metadata.insert(SLOTS_KEY, slots.parse().unwrap());
+                }
+                sessions.give_back(session, key, Some(Slots::named_in(&metadata)));
             }
         }
-        (sessions.0.begun.load(Ordering::Relaxed), changes)
+        sessions.0.begun.load(Ordering::Relaxed)
     }
 
     #[test]
-    fn only_a_busy_client_keeps_its_sessions_within_ranges_of_slots() {
-        assert_eq!(write_concurrently(SHARED_MAX).0, SHARED_MAX);
-        let (begun, changes) = write_concurrently(100);
-        assert!(begun < 1_000 && changes == 0, "{begun} {changes}");
+    fn a_session_stays_in_its_group_and_one_group_needs_no_extra_sessions() {
+        assert_eq!(write_concurrently(1, SLOT_COUNT), 1);
+        assert_eq!(write_concurrently(100, SLOT_COUNT), 100);
+        assert_eq!(write_concurrently(1, SLOT_COUNT / 4), 4);
+        assert!(write_concurrently(100, SLOT_COUNT / 4) < 200);
     }
 }

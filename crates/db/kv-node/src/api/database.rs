@@ -295,6 +295,13 @@ impl Database {
         Some(known.at(0).holder(kv_core::hash_slot(key)))
     }
 
+    /// The adjacent slots that are in the same group as a key; `None` if there has only been one.
+    #[must_use]
+    pub fn slots_around(&self, key: &[u8]) -> Option<core::ops::RangeInclusive<u16>> {
+        let known = self.home.node().shards.known()?;
+        Some(known.at(0).held_with(kv_core::hash_slot(key)))
+    }
+
     /// Runs a batch in one group, without routing.
     ///
     /// # Errors

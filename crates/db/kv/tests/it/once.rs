@@ -9,6 +9,7 @@ use kv::client::{Client, Consistency, Options, Outcome};
 use kv_core::{Batch, Command, Reply, RequestName};
 use kv_proto::kv::v1 as pb;
 use kv_proto::kv::v1::kv_client::KvClient;
+use kv_proto::reason::SLOTS_KEY;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::Code;
@@ -16,6 +17,7 @@ use tonic::transport::Channel;
 
 use crate::cluster::{TestCluster, n, read, within};
 use crate::frontends::Frontends;
+use crate::shards::{change, group};
 
 /// `INCR n` with an idempotency key.
 fn named_increment(name: &[u8]) -> Batch {
@@ -258,5 +260,40 @@ async fn a_copy_that_arrives_late_is_not_executed() {
     within("an answer", let_go(&held, frontends.grpc)).await;
     let found = client.get("a", Consistency::Linearizable).await.unwrap();
     assert_eq!(found.unwrap().value, "x");
+    frontends.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sharded_cluster_names_the_slots_in_which_a_session_should_stay() {
+    let frontends = Frontends::open().await;
+    let endpoint = Channel::from_shared(format!("http://{}", frontends.grpc)).unwrap();
+    let mut raw = KvClient::new(endpoint.connect().await.unwrap());
+    let mut slots = async |key: &'static str, sequence| {
+        let delete = pb::DeleteRequest {
+            keys: vec![key.into()],
+            once: once(key, sequence, ""),
+            ..pb::DeleteRequest::default()
+        };
+        let request = pb::TxnRequest {
+            success: vec![pb::Operation {
+                operation: Some(pb::operation::Operation::Delete(pb::DeleteRequest {
+                    once: None,
+                    ..delete.clone()
+                })),
+            }],
+            once: once(key, sequence + 1, key),
+            ..pb::TxnRequest::default()
+        };
+        let alone = raw.delete(delete).await.unwrap().into_parts().0;
+        let within = raw.txn(request).await.unwrap().into_parts().0;
+        assert_eq!(alone.get(SLOTS_KEY), within.get(SLOTS_KEY));
+        alone
+            .get(SLOTS_KEY)
+            .map(|it| it.to_str().unwrap().to_owned())
+    };
+    assert_eq!(slots("a", 1).await, None);
+    change(&frontends.handle(), |it| it.join(group(2), vec![n(1)])).await;
+    assert_eq!(slots("a", 3).await.unwrap(), "8192-16383");
+    assert_eq!(slots("b", 1).await.unwrap(), "0-8191");
     frontends.close().await;
 }
