@@ -97,6 +97,7 @@ impl CommandError {
             ReplyError::NoSuchKey => Self::fixed("ERR no such key"),
             ReplyError::InvalidExpireTime => Self::invalid_expire(name),
             ReplyError::NotReached => Self::NO_LEADER,
+            ReplyError::DiskFull => Self::new(format!("OOM {error}")),
             ReplyError::Undecided => Self::UNKNOWN,
             ReplyError::AcrossGroups => Self::new(format!("CROSSSLOT {error}")),
             ReplyError::Elsewhere
@@ -113,5 +114,11 @@ impl CommandError {
             | ReplyError::Outdated { .. }
             | ReplyError::AnswerNotKept => Self::new(format!("ERR {error}")),
         }
+    }
+
+    /// Whether a full disk refused the command.
+    #[must_use]
+    pub fn is_out_of_space(&self) -> bool {
+        self.text().starts_with("OOM ")
     }
 }

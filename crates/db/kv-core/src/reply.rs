@@ -160,6 +160,9 @@ pub enum ReplyError {
     /// A backup is being restored, see [`crate::restore`]. The command was not executed.
     #[error("a backup is being restored: try again when that is done")]
     Restoring,
+    /// A full disk refused this command or an earlier one of its routed batch; nothing was changed.
+    #[error("the disk is full: writes are refused until there is space again")]
+    DiskFull,
 }
 
 fn holder(current: u64) -> String {

@@ -121,6 +121,13 @@ pub(super) fn of_reply(error: ReplyError) -> Status {
         ReplyError::TooManyAnswers | ReplyError::TooManyLocks => {
             return rejected(Status::resource_exhausted(error.to_string()));
         }
+        ReplyError::DiskFull => {
+            return rejected(failed(
+                Code::ResourceExhausted,
+                error.to_string(),
+                "DISK_FULL",
+            ));
+        }
         ReplyError::Restoring => {
             return rejected(failed(Code::Unavailable, error.to_string(), "RESTORING"));
         }

@@ -42,6 +42,11 @@ pub trait Router: Coordinator<Error: Clone + Sync> {
     /// The slot of a `Scan` cursor.
     fn slot_of_cursor(&self, cursor: u64) -> u16;
 
+    /// What to tell the commands that `error` kept from running, if others of their batch ran.
+    fn refusal(_error: &Self::Error) -> ReplyError {
+        ReplyError::NotReached
+    }
+
     /// Counts a command towards the load of its slots.
     fn observe(&self, command: &Command<'_>);
 
@@ -99,12 +104,15 @@ async fn route_in_steps<R: Router>(
     {
         return Err(error.clone());
     }
+    let cause = outcomes.iter().flatten().find_map(|it| it.as_ref().err());
+    let skipped = cause.map_or(ReplyError::NotReached, R::refusal);
     let replies = items.iter().zip(outcomes).map(|(item, it)| match it {
+        Some(Ok(NOT_RUN)) | None => Reply::Error(skipped),
         Some(Ok(reply)) => reply,
         Some(Err(error)) if error == R::UNKNOWN && !item.command.is_read_only() => {
             Reply::Error(ReplyError::Undecided)
         }
-        Some(Err(_)) | None => NOT_RUN,
+        Some(Err(error)) => Reply::Error(R::refusal(&error)),
     });
     Ok(replies.collect())
 }

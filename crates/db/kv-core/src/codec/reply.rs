@@ -125,6 +125,7 @@ fn encode_reply_error(error: ReplyError, buf: &mut BytesMut) {
         ReplyError::Undecided => (21, None),
         ReplyError::AcrossGroups => (22, None),
         ReplyError::Restoring => (40, None),
+        ReplyError::DiskFull => (41, None),
     };
     buf.put_u8(tag);
     if let Some(number) = number {
@@ -165,6 +166,7 @@ fn decode_reply_error(input: &mut &[u8]) -> Result<ReplyError, DecodeError> {
         21 => ReplyError::Undecided,
         22 => ReplyError::AcrossGroups,
         40 => ReplyError::Restoring,
+        41 => ReplyError::DiskFull,
         value => {
             return Err(DecodeError::Unknown {
                 what: "error",

@@ -364,6 +364,7 @@ fn replies() -> Vec<Reply> {
         ReplyError::Undecided,
         ReplyError::AcrossGroups,
         ReplyError::Restoring,
+        ReplyError::DiskFull,
     ];
     all.extend(errors.map(Reply::Error));
     all

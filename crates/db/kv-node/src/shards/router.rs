@@ -26,6 +26,13 @@ impl Router for Across<'_> {
         slot_of_cursor(cursor).unwrap_or(0)
     }
 
+    fn refusal(error: &ExecuteError) -> ReplyError {
+        match error {
+            ExecuteError::DiskFull => ReplyError::DiskFull,
+            _ => ReplyError::NotReached,
+        }
+    }
+
     fn observe(&self, command: &Command<'_>) {
         self.0.node().shards.requests.seen(command);
     }
@@ -117,7 +124,7 @@ impl ReplicaHandle {
             Ok(answers) => answers,
             Err(error) if places.len() == replies.len() => return Err(error),
             Err(ExecuteError::Unknown) => vec![Reply::Error(ReplyError::Undecided); places.len()],
-            Err(_) => vec![Reply::Error(ReplyError::NotReached); places.len()],
+            Err(error) => vec![Reply::Error(Across::refusal(&error)); places.len()],
         };
         for (nth, reply) in places.into_iter().zip(answers) {
             replies[nth] = reply;

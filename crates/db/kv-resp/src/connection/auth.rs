@@ -68,7 +68,7 @@ impl Auth {
     /// The error of a node that cannot confirm its user list.
     fn unconfirmed_error(frontend: &Frontend) -> CommandError {
         let reason = if frontend.handle.admission().permissions().are_unheard_of() {
-            "CLUSTERDOWN this node has not caught up since it started, so its user list may be stale: try another node"
+            "CLUSTERDOWN this node has not caught up since it started, so its user list may be stale: try another node; `kontiki status` shows a cause such as a full disk"
         } else {
             "CLUSTERDOWN this node cannot confirm that your permissions are current: try another node"
         };

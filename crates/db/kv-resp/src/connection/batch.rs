@@ -317,8 +317,9 @@ impl Connection {
             .rposition(|it| matches!(it, Pending::Reply(..)))
             .filter(|_| *failure == CommandError::UNKNOWN);
         // Only a lone read is certain to be the cause of the failure, such as an exceeded limit.
-        let is_own =
-            database.is_sharded() && self.pending.len() == 1 && *failure != CommandError::UNKNOWN;
+        // A full disk is the cause for every read that was routed together with a write.
+        let is_alone = self.pending.len() == 1 && *failure != CommandError::UNKNOWN;
+        let is_own = database.is_sharded() && (is_alone || failure.is_out_of_space());
         for (position, pending) in self.pending.drain(..).enumerate() {
             let result = match pending {
                 Pending::Read(..) if Some(position) < last_write => Err(CommandError::NO_LEADER),

@@ -237,8 +237,13 @@ impl Wait {
                         return Ok(None);
                     }
                     let since = failing_since.get_or_insert_with(Instant::now);
-                    // A node that is shutting down executes nothing more.
-                    if self.client.is_stopped() || since.elapsed() > limits::BLOCKED_OUTAGE_MAX {
+                    // A node that is shutting down executes nothing more, and a full disk is no
+                    // outage that a failover ends.
+                    let is_final = error.is_out_of_space() && self.in_doubt.is_none();
+                    if is_final
+                        || self.client.is_stopped()
+                        || since.elapsed() > limits::BLOCKED_OUTAGE_MAX
+                    {
                         return Err(error);
                     }
                 }
@@ -441,9 +446,9 @@ impl Wait {
 
 /// Turns a retryable error reply into a failure.
 fn settled(reply: Reply) -> Result<Reply, CommandError> {
-    use ReplyError::{Elsewhere, Held, NotReached, TooManyAnswers};
+    use ReplyError::{DiskFull, Elsewhere, Held, NotReached, TooManyAnswers};
     match reply {
-        Reply::Error(error @ (Elsewhere | Held | NotReached | TooManyAnswers)) => {
+        Reply::Error(error @ (DiskFull | Elsewhere | Held | NotReached | TooManyAnswers)) => {
             Err(CommandError::of_reply(error, ""))
         }
         reply => Ok(reply),

@@ -272,3 +272,40 @@ async fn slots_leave_a_group_whose_disks_are_full() {
         set(&handle, key, "new").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn several_groups_name_a_full_disk_in_pipelines_and_to_blocked_clients() {
+    let mut cluster = TestCluster::started(1).await;
+    change(&cluster.handle(n(1)), |it| it.join(group(2), vec![n(1)])).await;
+    let options = Options {
+        listen: "127.0.0.1:0".to_owned(),
+        threads: NonZeroUsize::MIN,
+        ..Options::default()
+    };
+    let frontend = RespServer::start(cluster.handle(n(1)), &options).unwrap();
+    assert_eq!(
+        Client::connect(frontend.local_addr()).line("RPUSH {a}from job"),
+        ":1"
+    );
+    within("the frontend's end", frontend.shutdown()).await;
+    cluster.shut_down(n(1)).await;
+    cluster.tune = first_is_full;
+    cluster.start(n(1)).await;
+    let is_full = |nodes: &[kv::node::NodeStatus]| nodes[0].trouble.is_some();
+    cluster.until("a look at the disk", is_full).await;
+    let handle = cluster.handle(n(1));
+    settled(&handle).await;
+    let frontend = RespServer::start(handle, &options).unwrap();
+    let mut client = Client::connect(frontend.local_addr());
+    assert_eq!(client.line("EXISTS {a}from b"), ":1");
+    for (read, expected) in [("b", "_"), ("a", "-OOM")] {
+        client.send(format!("SET a 1\r\nGET {read}\r\n").as_bytes());
+        let replies = [(); 2].map(|()| crate::frontends::show(&client.receive()));
+        let is_right = replies[0].starts_with("-OOM") && replies[1].starts_with(expected);
+        assert!(is_right, "{replies:?}");
+    }
+    let refused = client.line("BLMOVE {a}from {b}to LEFT LEFT 0");
+    assert!(refused.starts_with("-OOM"), "{refused}");
+    assert_eq!(client.line("BLPOP {a}from {b}to 0"), "*2 $7 {a}from $3 job");
+    within("the frontend's end", frontend.shutdown()).await;
+}
