@@ -156,6 +156,12 @@ impl Replica {
         self.is_ready
     }
 
+    /// Whether it may spend: it is ready, and has what its peers knew of its region.
+    #[must_use]
+    pub const fn is_confirmed(&self) -> bool {
+        self.confirmed
+    }
+
     /// The row of a key that clients have written.
     #[must_use]
     #[inline]

@@ -503,7 +503,8 @@ impl Query {
     fn merge(&mut self) -> bool {
         self.replica.set_watched(!self.watchers.is_empty());
         let (watchers, wishes) = (&mut self.watchers, &mut self.wishes);
-        let answers_wishes = self.at == 0;
+        // What is loaded at the start has old requests. A payment that still waits repeats its own.
+        let answers_wishes = self.at == 0 && self.replica.is_confirmed();
         let count = STEP_CHANGES + 2 * core::mem::take(&mut self.served);
         let more = self.replica.merge(count, |key, entry| {
             if key.space == Space::Wish && answers_wishes && !geo_redis::is_expiry_record(key) {

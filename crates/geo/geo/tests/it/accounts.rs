@@ -5,6 +5,7 @@ use std::time::Duration;
 use geo::proto as pb;
 use tonic::Code;
 
+use crate::durable::reopen;
 use crate::regions::{REMOTE, Region, eventually, regions};
 
 async fn add(region: &Region, amount: i64) -> i64 {
@@ -185,6 +186,26 @@ async fn coins_are_spent_in_two_regions_at_once_and_none_twice() {
     }
     let refused = pay(&regions[0], 0, 101).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_does_not_answer_an_old_request_for_coins_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let eu = Region::start_in("eu", 1, &[], Some(dir.path())).await;
+    let deposit = pb::DepositRequest {
+        account: "ann".into(),
+        amount: 1_000,
+    };
+    eu.client(0).stub().unwrap().deposit(deposit).await.unwrap();
+    let us = Region::start("us", 1, &[&eu]).await;
+    let pays = async || pay(&us, 0, 100).await.is_ok();
+    eventually(testkit::DEADLINE, "it obtains coins", pays).await;
+    let knows = async || balance(&eu).await.total == 900;
+    eventually(testkit::DEADLINE, "the payment is known", knows).await;
+    let share = pay(&eu, 0, 1).await.unwrap().here;
+    drop((eu, us));
+    let eu = reopen("eu", 1, &[], dir.path()).await;
+    assert_eq!(pay(&eu, 0, 1).await.unwrap().here, share - 1);
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::regions::{REMOTE, Region, all_see, eventually, everything};
 
 /// Restarts a region, waiting for its previous in-process instance to release the directory.
-async fn reopen(name: &str, actors: usize, joins: &[&Region], dir: &Path) -> Region {
+pub(crate) async fn reopen(name: &str, actors: usize, joins: &[&Region], dir: &Path) -> Region {
     let start = std::time::Instant::now();
     loop {
         let in_dir = |options: &mut Options| options.data_dir = Some(dir.to_owned());
