@@ -29,6 +29,13 @@ use crate::table::Table;
 /// Separates region and writer in the name of a part. Region names have no control characters.
 const SEPARATOR: char = '\u{1}';
 
+/// Requests for coins within this time add up, because a later one may overwrite an earlier one
+/// before that is replicated.
+const COMBINED_MS: u64 = 250;
+
+/// A request that follows an answered one within this time shows that the grants were too small.
+const REPEATED_MS: u64 = 2_000;
+
 /// All parts of one account, by [`holder`]. Earlier versions used the bare name of the region.
 #[derive(Debug)]
 pub(crate) struct Parts {
@@ -51,6 +58,9 @@ struct Part {
 pub(super) struct Accounts {
     parts: BTreeMap<Bytes, Part>,
     answered: BTreeMap<Bytes, Stamp>,
+    /// The coins that this region has requested since `asked_since_ms`, by the request's name.
+    asked: BTreeMap<Bytes, u64>,
+    asked_since_ms: u64,
 }
 
 impl Accounts {
@@ -209,7 +219,14 @@ impl Replica {
             space: Space::Wish,
             name: joined(account, self.identity.region.as_bytes()),
         };
-        let value = Bytes::copy_from_slice(&missing.to_le_bytes());
+        let accounts = &mut self.accounts;
+        if wall_ms.abs_diff(accounts.asked_since_ms) >= COMBINED_MS {
+            accounts.asked.clear();
+            accounts.asked_since_ms = wall_ms;
+        }
+        let asked = accounts.asked.entry(key.name.clone()).or_default();
+        *asked = asked.saturating_add(missing);
+        let value = Bytes::copy_from_slice(&asked.to_le_bytes());
         self.write(wall_ms, key, Some(value), Time::ZERO)
     }
 
@@ -236,9 +253,13 @@ impl Replica {
         if mine == 0 || all == 0 {
             return None;
         }
-        self.accounts.answered.insert(name.clone(), stamp);
-        // Each region contributes in proportion to its share.
-        let share = (u128::from(missing) * u128::from(mine)).div_ceil(all);
+        let before = self.accounts.answered.insert(name.clone(), stamp);
+        let pause_ms = before.map(|it| stamp.time.millis().abs_diff(it.time.millis()));
+        // Each region contributes in proportion to its share, unless some may be unreachable.
+        let share = match pause_ms {
+            Some(..REPEATED_MS) => u128::from(missing),
+            _ => (u128::from(missing) * u128::from(mine)).div_ceil(all),
+        };
         let share = u64::try_from(share).unwrap_or(u64::MAX).min(mine);
         let given = part.given.entry(region.into()).or_default();
         *given = given.checked_add(share)?;

@@ -162,6 +162,22 @@ fn regions_grant_in_proportion_to_their_shares_rounded_up() {
 }
 
 #[test]
+fn concurrent_requests_add_up_and_a_repeated_one_is_granted_in_full() {
+    let (mut eu, mut us) = (replica("eu", 1, true), replica("us", 2, true));
+    let unreachable = replica("ap", 3, true).earn(NOW, b"ann", 9_000).unwrap();
+    let earned = eu.earn(NOW, b"ann", 1_000).unwrap();
+    eu.commit(unreachable);
+    eu.commit(earned);
+    for (at_ms, payments, left) in [(NOW, 20, 980), (NOW + 1_000, 18, 800)] {
+        let mut wishes: Vec<_> = (0..payments).map(|_| us.wish(at_ms, b"ann", 10)).collect();
+        let wish = wishes.pop().unwrap();
+        eu.commit(wish.clone());
+        eu.grant(at_ms, &wish.key.name).unwrap();
+        assert_eq!(eu.balance(b"ann"), balance(10_000, left));
+    }
+}
+
+#[test]
 fn a_region_without_a_share_grants_nothing() {
     let (mut eu, mut us) = (replica("eu", 1, true), replica("us", 2, true));
     let wish = us.wish(NOW, b"ann", 4);
