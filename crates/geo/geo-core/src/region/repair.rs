@@ -21,6 +21,9 @@ const PAUSE: Duration = Duration::from_secs(60);
 /// Leaves that are compared at once.
 const LISTINGS_MAX: usize = 8;
 
+/// A key, its hash, its stamp, and whether it is live.
+type Hashed = (Key, u64, Stamp, bool);
+
 impl Region {
     /// Starts the comparisons that are due.
     pub(super) fn suspect(&mut self, moment: Moment) {
@@ -54,26 +57,30 @@ impl Region {
             .enumerate()
             .filter(|(_, (theirs, ours))| theirs != ours);
         let differ: Vec<usize> = differ.map(|(leaf, _)| leaf).take(LISTINGS_MAX).collect();
-        let mut answers = self.list(&differ, false);
         let asked: Vec<usize> = listings
             .iter()
             .map(|listing| listing.leaf as usize)
             .collect();
+        let rows = self.under(&[&differ[..], &asked].concat());
+        let mut answers = list(&rows, &differ, false);
         let mut lacking = Vec::new();
         for listing in listings {
             let theirs: BTreeMap<u64, Stamp> = listing.items.iter().copied().collect();
-            for (key, hash, stamp, is_live) in self.under(&[listing.leaf as usize]) {
-                let lacks = match theirs.get(&hash) {
-                    Some(theirs) => *theirs < stamp,
-                    None => is_live,
+            let own = rows
+                .iter()
+                .filter(|row| leaf_of(row.1) == listing.leaf as usize);
+            for (key, hash, stamp, is_live) in own {
+                let lacks = match theirs.get(hash) {
+                    Some(theirs) => theirs < stamp,
+                    None => *is_live,
                 };
                 if lacks {
-                    lacking.push(key);
+                    lacking.push(key.clone());
                 }
             }
         }
         if listings.iter().any(|listing| !listing.answers) {
-            answers.extend(self.list(&asked, true));
+            answers.extend(list(&rows, &asked, true));
         }
         if let Some(peer) = self.peers.get_mut(from) {
             peer.out.repairs.extend(lacking);
@@ -81,24 +88,8 @@ impl Region {
         }
     }
 
-    fn list(&self, leaves: &[usize], answers: bool) -> Vec<Listing> {
-        let mut items: BTreeMap<usize, Vec<(u64, Stamp)>> =
-            leaves.iter().map(|leaf| (*leaf, Vec::new())).collect();
-        for (_, hash, stamp, is_live) in self.under(leaves) {
-            if is_live && let Some(items) = items.get_mut(&leaf_of(hash)) {
-                items.push((hash, stamp));
-            }
-        }
-        let listing = |(leaf, items)| Listing {
-            leaf: u32::try_from(leaf).unwrap_or(u32::MAX),
-            answers,
-            items,
-        };
-        items.into_iter().map(listing).collect()
-    }
-
-    /// The keys under some leaves: their hashes, their stamps, and whether they are live.
-    fn under(&self, leaves: &[usize]) -> Vec<(Key, u64, Stamp, bool)> {
+    /// The keys under some leaves. This scans the whole table.
+    fn under(&self, leaves: &[usize]) -> Vec<Hashed> {
         if leaves.is_empty() {
             return Vec::new();
         }
@@ -111,4 +102,20 @@ impl Region {
         }
         found
     }
+}
+
+fn list(rows: &[Hashed], leaves: &[usize], answers: bool) -> Vec<Listing> {
+    let mut items: BTreeMap<usize, Vec<(u64, Stamp)>> =
+        leaves.iter().map(|leaf| (*leaf, Vec::new())).collect();
+    for &(_, hash, stamp, is_live) in rows {
+        if is_live && let Some(items) = items.get_mut(&leaf_of(hash)) {
+            items.push((hash, stamp));
+        }
+    }
+    let listing = |(leaf, items)| Listing {
+        leaf: u32::try_from(leaf).unwrap_or(u32::MAX),
+        answers,
+        items,
+    };
+    items.into_iter().map(listing).collect()
 }
