@@ -37,7 +37,10 @@ impl Region {
             .is_none_or(|(_, position)| *position != last)
         {
             if self.marks.len() == MARKS_MAX {
-                self.marks.pop_front();
+                // The sample that dates a peer's lag stays, however long the partition lasts.
+                let is_needed = |at| self.peers.values().any(|peer| self.mark_of(peer) == at);
+                let unused = (0..MARKS_MAX).find(|at| !is_needed(*at));
+                self.marks.remove(unused.unwrap_or(0));
             }
             self.marks.push_back((moment.now, last));
         }
@@ -168,6 +171,11 @@ impl Region {
         here && (planted!(self.config, EarlyCollection) || self.peers.values().all(has))
     }
 
+    /// The index of the first sample of the feed that a peer has not acknowledged.
+    fn mark_of(&self, peer: &Peer) -> usize {
+        (self.marks).partition_point(|(_, position)| *position <= peer.out.confirmed)
+    }
+
     /// The number of changes that a peer has not acknowledged, and the age of the oldest in
     /// milliseconds.
     pub(super) fn behind(&self, name: &str, now: Instant) -> (u64, u64) {
@@ -175,10 +183,10 @@ impl Region {
             return (0, 0);
         };
         let count = self.table.count_after(peer.out.confirmed) as u64;
-        let mark = self
+        let since = self
             .marks
-            .partition_point(|(_, position)| *position <= peer.out.confirmed);
-        let since = self.marks.get(mark).map_or(now, |(at, _)| *at);
+            .get(self.mark_of(peer))
+            .map_or(now, |(at, _)| *at);
         let age = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
         (count, if count == 0 { 0 } else { age })
     }

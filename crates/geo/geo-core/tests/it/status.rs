@@ -248,3 +248,21 @@ fn a_forgotten_region_is_not_waited_for() {
     let status = status(&world, "a");
     assert_eq!((status.peers.len(), status.deleted), (0, 1));
 }
+
+#[test]
+fn the_lag_of_a_peer_keeps_growing_in_a_long_partition() {
+    let mut world = World::new(&["eu", "us"]);
+    world.run(30 * geo_core::GAP);
+    world.is_cut = true;
+    let start_ms = world.moment().wall_ms;
+    for _ in 0..5_000 {
+        world.put("eu", "k", Some("v"));
+        world.run(geo_core::GAP);
+    }
+    let status = world.pairs["eu"].region.status(world.moment());
+    let elapsed_ms = world.moment().wall_ms - start_ms;
+    assert!(
+        status.peers[0].lacks.1.abs_diff(elapsed_ms) < 1_000,
+        "{status:?}"
+    );
+}
