@@ -58,9 +58,7 @@ pub(super) fn records(
     let (mut found, mut bytes) = (Vec::new(), 0);
     while let Some(block) = reader.next_block()? {
         for (position, record) in block.records() {
-            // Excel writes and reads `sep=;` above the header.
-            let is_preamble = found.is_empty() && matches!(record, [b's', b'e', b'p', b'=', _]);
-            if is_preamble || record.trim_ascii().is_empty() {
+            if found.is_empty() && is_preamble(record) || record.trim_ascii().is_empty() {
                 continue;
             }
             found.push((position, record.to_vec()));
@@ -71,6 +69,28 @@ pub(super) fn records(
         }
     }
     Ok(found)
+}
+
+/// Excel writes and reads `sep=;` above the header.
+const fn is_preamble(record: &[u8]) -> bool {
+    matches!(record, [b's', b'e', b'p', b'=', _])
+}
+
+/// Refuses a file whose header is not its first line, which is all that a reader drops.
+fn check_header_is_first(split: &Split) -> Result<(), InputError> {
+    let mut reader = Reader::open(&whole(split, Format::Text))?;
+    let first = reader.next_block()?.and_then(|it| it.records().next());
+    let is_blank = |line: &[u8]| split.format != Format::Text && line.trim_ascii().is_empty();
+    let is_above = first.is_some_and(|(_, line)| is_preamble(line) || is_blank(line));
+    if !is_above || first_record(split)?.is_none() {
+        return Ok(());
+    }
+    Err(InputError::Unsupported {
+        location: split.location.clone(),
+        reason: "a blank line or `sep=` is above its header: remove that line, or give a mapper \
+                 table rows with --rows csv"
+            .to_owned(),
+    })
 }
 
 /// The first non-blank record of a split's file, and its position.
@@ -330,6 +350,9 @@ pub(crate) fn skip_headers(splits: &[Split]) -> Result<Vec<Split>, InputError> {
         let header = !is_later_part(&split.location)
             || first_part.is_none()
             || first_record(split)? == first_part;
+        if header {
+            check_header_is_first(split)?;
+        }
         reformat(file, &Format::Csv(CsvOptions { header, ..csv }), &mut out)?;
     }
     Ok(out)

@@ -345,3 +345,13 @@ fn half_of_a_surrogate_pair_is_named() {
     let job = builtin("convert", &[("output", "csv")]);
     refused(&world, &job, &input, "half of a surrogate pair");
 }
+
+#[test]
+fn a_mapper_never_takes_a_skipped_header_for_a_row() {
+    let world = World::new();
+    let job = streaming("cat", &[(settings::HEADER, "skip")]);
+    for above in ["sep=;\n", "\r\n"] {
+        let input = [world.write("a.csv", format!("{above}name;v\na;1\n"))];
+        refused(&world, &job, &input, "is above its header");
+    }
+}
