@@ -284,9 +284,13 @@ impl InputPlan<'_> {
     ///
     /// When an input can't be read.
     pub fn lines(&self) -> Result<Vec<Split>, InputError> {
+        let splits = match self.is_format_chosen {
+            true => self.splits.to_vec(),
+            false => table::keep_rows_whole(self.splits)?,
+        };
         match self.header {
-            Header::Auto | Header::None => Ok(self.splits.to_vec()),
-            Header::Skip | Header::Repeat => table::skip_headers(self.splits),
+            Header::Auto | Header::None => Ok(splits),
+            Header::Skip | Header::Repeat => table::skip_headers(&splits),
         }
     }
 

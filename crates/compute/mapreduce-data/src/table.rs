@@ -40,6 +40,7 @@ pub(crate) use json::cell as json_cell;
 #[cfg(feature = "parquet")]
 pub(crate) use json::suggested_kind;
 pub use layout::Layout;
+pub(crate) use layout::keep_rows_whole;
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
 pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,

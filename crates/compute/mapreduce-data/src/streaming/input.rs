@@ -55,7 +55,7 @@ impl Input {
             return Ok((splits, plan_args(&schema)));
         }
         let splits = match plan.header {
-            Header::Auto => table::keep_headers_whole(plan.splits)?,
+            Header::Auto => table::keep_headers_whole(&plan.lines()?)?,
             _ => plan.lines()?,
         };
         Ok((splits, Args::new()))

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::InputError;
 use crate::input;
-use crate::split::{Format, Split};
-use crate::table::Dialect;
+use crate::split::{CsvOptions, Format, Split};
+use crate::table::{Dialect, sample};
 
 /// A larger manifest is ignored. It takes about 200 bytes per output file.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
@@ -32,6 +32,23 @@ impl Layout {
             has_header: is_named && dialect != Dialect::Json,
         }
     }
+}
+
+/// Makes the CSV files of a table job's output end their records outside quotes, as `.csv` files do.
+pub(crate) fn keep_rows_whole(splits: &[Split]) -> Result<Vec<Split>, InputError> {
+    let (mut manifests, mut out) = (Manifests::default(), Vec::new());
+    for file in sample::files(splits) {
+        if let Some(Dialect::Csv(delimiter)) = manifests.layout(&file[0])?.map(|it| it.dialect) {
+            let csv = CsvOptions {
+                delimiter,
+                ..CsvOptions::default()
+            };
+            sample::reformat(file, &Format::Csv(csv), &mut out)?;
+        } else {
+            out.extend_from_slice(file);
+        }
+    }
+    Ok(out)
 }
 
 /// The manifests that have been read, by directory.

@@ -374,7 +374,7 @@ pub(crate) fn may_have_header(split: &Split) -> Result<bool, InputError> {
     Ok(match evidence(&rows) {
         Evidence::Header => true,
         Evidence::Data => false,
-        Evidence::None => fallback.is_some(),
+        Evidence::None => fallback.is_some() && !is_later_part(&split.location),
     })
 }
 

@@ -355,3 +355,19 @@ fn a_mapper_never_takes_a_skipped_header_for_a_row() {
         refused(&world, &job, &input, "is above its header");
     }
 }
+
+#[test]
+fn a_line_job_keeps_the_rows_of_a_table_job_whole() {
+    let world = &mut World::new();
+    world.partitions = 1;
+    let rows = "\"b\nx\",1\n\"a\nz\",2\n";
+    let manifest = serde_json::json!({
+        "table": {"dialect": mapreduce_data::table::Dialect::Csv(b','), "has_header": false},
+        "files": [{"name": "mr-out-0", "bytes": rows.len()}],
+    });
+    world.write("step/_SUCCESS", "");
+    world.write("step/_kontiki/manifest.json", manifest.to_string());
+    let input = [world.write("step/mr-out-0", rows)];
+    let found = output(world, &builtin("sort", &[]), &input);
+    assert_eq!(found, "\"a\nz\",2\n\"b\nx\",1\n");
+}
