@@ -30,6 +30,7 @@ mod market;
 mod measure;
 mod miner;
 mod mud;
+pub(crate) mod pgo;
 mod plot;
 mod process;
 mod program;
