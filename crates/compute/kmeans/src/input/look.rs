@@ -406,6 +406,11 @@ impl<'a> Table<'a> {
         while names.len() > width && names.last().is_some_and(String::is_empty) {
             names.pop();
         }
+        // Rows that end with a delimiter lack the last name, not the first.
+        let is_trailing = |row: &Vec<Cow<'_, [u8]>>| row.last().is_some_and(|it| it.is_empty());
+        if names.len() + 1 == width && self.rows[first..].iter().all(is_trailing) {
+            names.push(String::new());
+        }
         let is_short = names.len() + 1 == width;
         if is_short {
             names.insert(0, String::new());

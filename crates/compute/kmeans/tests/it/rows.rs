@@ -221,3 +221,21 @@ fn a_decimal_comma_after_the_sample_gets_advice() {
     world.reading.drop = words("x");
     fails(world.fit(&text, 2), "pass --decimal comma");
 }
+
+#[test]
+fn a_delimiter_at_the_end_of_each_row_shifts_no_name() {
+    let mut world = World::new(Missing::Refuse);
+    world.reading.columns = vec!["x".to_owned(), "y".to_owned()];
+    let (outcome, _) = world
+        .fit("id,x,y,z\n7,0,10,500,\n9,2,12,600,\n", 1)
+        .unwrap();
+    assert_eq!(outcome.centers, [1.0, 11.0]);
+}
+
+#[test]
+fn a_stray_quote_swallows_no_rows() {
+    let mut world = World::new(Missing::Refuse);
+    world.reading.drop = vec!["note".to_owned()];
+    let rows = "x,y,note\n0,1,ok\n0,2,\"big\n1,11,ok\n12,1,\"fine\"\n3,3,ok\n";
+    assert_eq!(world.fit(rows, 1).unwrap().1.len(), 5);
+}
