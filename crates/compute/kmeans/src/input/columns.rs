@@ -86,7 +86,13 @@ impl Columns<'_> {
     pub(crate) fn choose(&self, reading: &Reading, aside: &[usize]) -> Result<Vec<usize>, String> {
         let has_names = self.names.iter().any(|name| !name.is_empty());
         let mut chosen = if !reading.columns.is_empty() {
-            self.find_all(&reading.columns)?
+            let chosen = self.find_all(&reading.columns)?;
+            // The same columns as a model's are taken in its order.
+            let is_same =
+                |like: &Vec<usize>| BTreeSet::from_iter(like) == BTreeSet::from_iter(&chosen);
+            self.positions(&reading.like)
+                .filter(is_same)
+                .unwrap_or(chosen)
         } else if !reading.like.is_empty() && has_names {
             self.find_like(&reading.like)?
         } else {

@@ -128,6 +128,7 @@ impl Dataset {
             dataset.transform.factors.clone_from(&saved.factors);
         }
         dataset.center()?;
+        dataset.transform.keep_shift_near(model.centroids().1);
         Ok(dataset)
     }
 
@@ -251,7 +252,8 @@ impl Dataset {
             let first = first_header.get_or_insert_with(|| facts.header.clone());
             super::columns::check_numbers(first, &facts.header, &reading.drop)
                 .map_err(|what| InputError::file(&found.location, what))?;
-            if let Some(columns) = dataset.reordered(&mut facts) {
+            let reordered = dataset.reordered(&mut facts);
+            if let Some(columns) = reordered.map_err(|it| InputError::file(&found.location, it))? {
                 let reading = Reading {
                     columns,
                     ..reading.clone()
@@ -282,24 +284,36 @@ impl Dataset {
     }
 
     /// The columns to request from a file that has those of the first one in another order.
-    fn reordered(&self, facts: &mut Facts) -> Option<Vec<String>> {
+    fn reordered(&self, facts: &mut Facts) -> Result<Option<Vec<String>>, String> {
         let is_comparable = !self.names.is_empty() && facts.names.len() == self.names.len();
         if !is_comparable || facts.names == self.names {
-            return None;
+            return Ok(None);
         }
         let columns = Columns {
             names: &facts.names,
             count: facts.names.len(),
         };
         let Some(places) = columns.positions(&self.names) else {
-            facts.notes.push(format!(
-                "calls its columns {}, and the first file {}; they are matched by position",
-                facts.names.join(", "),
-                self.names.join(", ")
-            ));
-            return None;
+            let (own, first) = (facts.names.join(", "), self.names.join(", "));
+            let names = format!("calls its columns {own}, and the first file {first}");
+            let mut places = self.names.iter().map(|it| columns.position(it)).enumerate();
+            if places.any(|(at, own)| {
+                own.is_some()
+                    && !facts.names[at].eq_ignore_ascii_case(&self.names[at])
+                    && own != Some(at)
+            }) {
+                return Err(format!(
+                    "{names}: give them the same names or the same order"
+                ));
+            }
+            facts
+                .notes
+                .push(format!("{names}; they are matched by position"));
+            return Ok(None);
         };
-        Some(places.iter().map(|&at| facts.names[at].clone()).collect())
+        Ok(Some(
+            places.iter().map(|&at| facts.names[at].clone()).collect(),
+        ))
     }
 
     fn add(

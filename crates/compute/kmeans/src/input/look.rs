@@ -335,11 +335,12 @@ impl<'a> Table<'a> {
         }
         let wanted = [&reading.columns, &reading.drop, &reading.like];
         let mut wanted = wanted.into_iter().flatten();
-        let is_name = |name: &String| {
-            let is_number = name.parse::<usize>().is_ok();
-            !is_number && names.iter().any(|cell| **cell == *name.as_bytes())
-        };
-        if wanted.any(is_name) {
+        let is_named = |name: &String| names.iter().any(|cell| **cell == *name.as_bytes());
+        let is_name = |name: &String| name.parse::<usize>().is_err() && is_named(name);
+        // The names of a model are never column numbers. In another order, they may be a point.
+        let mut cells = names.iter();
+        let is_next = |name: &String| cells.any(|cell| **cell == *name.as_bytes());
+        if wanted.any(is_name) || !reading.like.is_empty() && reading.like.iter().all(is_next) {
             return true;
         }
         let quoted = |line: &Line| {
@@ -502,7 +503,11 @@ fn warn(
     let names = table.counted_names();
     let top = &table.rows[0];
     let is_bare_id = top.len() > 1 && is_title(top) && !top[0].is_empty();
-    let may_be_names = names >= 3 || names > 0 && table.has_fractions();
+    // As in `sample,400,410,420`.
+    let numbers: Option<Vec<i64>> = top.iter().skip(1).map(|cell| integer(cell)).collect();
+    let is_axis = numbers.is_some_and(|it| it.len() >= 3 && it.is_sorted_by(|a, b| a < b))
+        && (!is_number(&top[0]) || table.has_fractions());
+    let may_be_names = names >= 3 || names > 0 && table.has_fractions() || is_axis;
     if first == 0 && reading.header == Header::Auto && points.len() > 1 && may_be_names {
         let line = String::from_utf8_lossy(&table.lines[0].text);
         notes.push(format!(

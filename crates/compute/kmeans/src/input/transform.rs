@@ -201,6 +201,30 @@ impl Transform {
         Some(buffer)
     }
 
+    /// Moves a shift that is so far from the centroids that they would be rounded together. Any
+    /// other stays, so that the training data gets the same rounding and the same labels again.
+    pub(crate) fn keep_shift_near(&mut self, centers: &[f64]) {
+        const SPREADS_MAX: f64 = 1_024.0;
+        let range = |at: usize| {
+            let column = centers[at..].iter().step_by(self.dimension());
+            column.fold((f64::MAX, f64::MIN), |(low, high), it| {
+                (low.min(*it), high.max(*it))
+            })
+        };
+        let ranges: Vec<(f64, f64)> = (0..self.dimension()).map(range).collect();
+        let columns = ranges.iter().zip(&self.factors);
+        let widths = columns
+            .clone()
+            .map(|((low, high), factor)| (high - low) * factor);
+        let spread = widths.fold(0.0, f64::max);
+        for (shift, ((low, high), factor)) in self.shift.iter_mut().zip(columns) {
+            let nearest = shift.max(*low).min(*high);
+            if spread > 0.0 && (*shift - nearest).abs() * factor > SPREADS_MAX * spread {
+                *shift = nearest;
+            }
+        }
+    }
+
     /// Converts rows from the units of the input to those of the kernels.
     pub(crate) fn encode(&self, values: &[f64]) -> Vec<f64> {
         let columns = self.shift.iter().zip(&self.factors).cycle();

@@ -239,3 +239,40 @@ fn a_stray_quote_swallows_no_rows() {
     let rows = "x,y,note\n0,1,ok\n0,2,\"big\n1,11,ok\n12,1,\"fine\"\n3,3,ok\n";
     assert_eq!(world.fit(rows, 1).unwrap().1.len(), 5);
 }
+
+#[test]
+fn a_prediction_depends_on_neither_distant_rows_nor_the_order_of_columns() {
+    let mut world = World::new(Missing::Refuse);
+    world.fit("x,y\n10,0\n0,10\n11,1\n1,11\n", 2).unwrap();
+    let far = "-999999999,-999999999\n".repeat(3);
+    let input = world.write("far.csv", format!("x,y\n0,10\n10,0\n{far}"));
+    assert_eq!(world.predict(&input).unwrap().assigned[..2], [1, 0]);
+    let input = world.write("swapped.csv", "y,x\n10,0\n0,10\n");
+    world.reading.columns = vec!["1-2".to_owned()];
+    assert_eq!(world.predict(&input).unwrap().assigned, [1, 0]);
+}
+
+#[test]
+fn a_header_of_numbers_is_noted_and_known_to_predict() {
+    let mut world = World::new(Missing::Refuse);
+    world.reading.drop = vec!["1".to_owned()];
+    let input = world.write("a.csv", "sample,400,410,420\na,1,1,1\nb,9,9,9\n");
+    let notes: Vec<String> = world.dataset(&input).unwrap().notes().collect();
+    assert!(notes.concat().contains("pass --header yes"), "{notes:?}");
+    world.reading.header = kmeans::Header::Yes;
+    world.fit_file(&input, 2).unwrap();
+    world.reading = kmeans::Reading::default();
+    let input = world.write("b.csv", "400,410,420\n9,9,8\n");
+    assert_eq!(world.predict(&input).unwrap().assigned, [1]);
+}
+
+#[test]
+fn files_are_not_matched_by_position_against_their_names() {
+    let world = World::new(Missing::Refuse);
+    let inputs = [
+        world.write("a.csv", "x,y,z\n0,10,1\n"),
+        world.write("b.csv", "y,x,height\n11,1,1\n"),
+    ];
+    let error = kmeans::Dataset::inspect_as(&inputs, &world.reading).unwrap_err();
+    assert!(error.to_string().contains("the same order"), "{error}");
+}
