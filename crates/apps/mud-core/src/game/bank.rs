@@ -78,6 +78,16 @@ impl core::fmt::Debug for Account {
     }
 }
 
+/// The change to a character that a payment in the shop stores.
+#[derive(Clone, Debug)]
+pub(super) struct Purchase {
+    pub(super) good: String,
+    pub(super) count: u64,
+    /// The units that the character has afterwards.
+    pub(super) total: u64,
+    pub(super) at_ms: u64,
+}
+
 /// The purpose of a request in flight.
 #[derive(Clone, Debug)]
 pub(super) enum Pending {
@@ -85,8 +95,7 @@ pub(super) enum Pending {
     Known(String),
     /// Coins that were mined.
     Mined(String, u64),
-    /// Units of the good with this index.
-    Bought(String, usize, u64),
+    Bought(String, Purchase),
     Reward(Claim),
     Paid {
         from: String,
@@ -192,7 +201,7 @@ impl Game {
         match pending {
             Pending::Known(_) | Pending::Worked(..) | Pending::Reward(_) => {}
             Pending::Mined(who, found) => self.mined(&who, found, balance),
-            Pending::Bought(who, kind, count) => self.bought(&who, kind, count, balance),
+            Pending::Bought(who, purchase) => self.bought(&who, &purchase, balance),
             Pending::Paid { from, to, amount } => {
                 let (payer, name) = (self.name_of(&from), self.name_of(&to));
                 self.receive(&to, amount);

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use stdx::Instant;
 
-use crate::game::bank::{Deal, Pending};
+use crate::game::bank::{Deal, Pending, Purchase};
 use crate::game::{Game, Wake};
 use crate::paint::{bad, coins, exit, good, list, number, person, thing, title};
 use crate::records::{Audience, encode, key};
@@ -261,18 +261,21 @@ impl Game {
             Ok(quote) => quote,
             Err(text) => return self.tell(who, text),
         };
-        let now_ms = self.now_ms();
-        let Some(character) = self.character_mut(who) else {
+        let Some(mut character) = self.character(who).cloned() else {
             return;
         };
-        character.seen_ms = now_ms;
-        let mut character = character.clone();
-        character
-            .computers
-            .add(&self.world.rules.goods[index].id, count);
+        let good = self.world.rules.goods[index].id.clone();
+        character.seen_ms = self.now_ms();
+        character.computers.add(&good, count);
+        let purchase = Purchase {
+            total: character.computers.count(&good),
+            good,
+            count,
+            at_ms: character.seen_ms,
+        };
         let write = (key("person", who), Some(encode(&character)));
         self.hold(who);
-        let pending = Pending::Bought(who.to_owned(), index, count);
+        let pending = Pending::Bought(who.to_owned(), purchase);
         self.ask(pending, Deal::Pay(who.to_owned(), price), vec![write]);
     }
 
@@ -315,10 +318,12 @@ impl Game {
         Ok((count, price))
     }
 
-    pub(super) fn bought(&mut self, who: &str, index: usize, count: u64, balance: u64) {
-        let id = self.world.rules.goods[index].id.clone();
+    pub(super) fn bought(&mut self, who: &str, purchase: &Purchase, balance: u64) {
+        let (id, count) = (&purchase.good, purchase.count);
         if let Some(character) = self.character_mut(who) {
-            character.computers.add(&id, count);
+            // Without a session, the store's report of the purchase has been applied already.
+            character.computers.set(id, purchase.total);
+            character.seen_ms = character.seen_ms.max(purchase.at_ms);
         }
         let bought = good(&format!("You buy {} {id}.", number(count)));
         self.tell(who, format!("{bought} You have {} left.", coins(balance)));

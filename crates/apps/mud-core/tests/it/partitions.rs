@@ -387,3 +387,14 @@ fn a_mute_across_a_partition_does_not_undo_a_ban() {
         expect(&mut stage, "bob", "bob;secret1", ": cheating");
     }
 }
+
+#[test]
+fn a_purchase_during_which_the_connection_is_lost_is_delivered_once() {
+    let mut stage = partitioned(OLD_GATES, "down;down;quit");
+    stage.accounts.insert("bob@eu".to_owned(), 100);
+    sign_in(&mut stage, "bob", 0);
+    stage.begin_line("bob", "buy cpu 2");
+    stage.lose("bob");
+    sign_in(&mut stage, "bob", 0);
+    expect(&mut stage, "bob", "i", "Computers: 3 cpu.");
+}

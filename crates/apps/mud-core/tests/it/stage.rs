@@ -190,6 +190,12 @@ impl Stage {
         }
     }
 
+    /// Types a line whose effects wait for the next [`Self::settle`].
+    pub(crate) fn begin_line(&mut self, name: &str, text: &str) {
+        let (at, id) = self.players[name];
+        self.regions[at].game.on_line(self.now, id, text);
+    }
+
     pub(crate) fn type_line(&mut self, name: &str, text: &str) {
         if let Some(&(at, id)) = self.players.get(name) {
             self.regions[at].game.on_line(self.now, id, text);
