@@ -199,6 +199,10 @@ pub struct Game {
     early_talks: Vec<(String, Talk)>,
     /// The number of local writes per key that the store has not reported yet.
     unheard: BTreeMap<String, u32>,
+    /// The latest ignored value of such keys. It holds if the last of those writes is refused.
+    ignored: BTreeMap<String, Option<Vec<u8>>>,
+    /// The heartbeats at which balances are still read again, because a region has returned.
+    refreshes: u8,
     wakes: BTreeSet<(Instant, Wake)>,
     is_open: bool,
     /// State saved by the previous run; consumed by `open`.
@@ -308,6 +312,8 @@ impl Game {
             talks_heard: BTreeMap::new(),
             early_talks: Vec::new(),
             unheard: BTreeMap::new(),
+            ignored: BTreeMap::new(),
+            refreshes: 0,
             wakes: BTreeSet::new(),
             is_open: false,
             rest: None,
@@ -371,6 +377,7 @@ impl Game {
                 Wake::Respawn(id) => self.respawn(&id),
                 Wake::Beat => {
                     self.pay_claims();
+                    self.refresh_balances();
                     if !self.regions.is_empty() {
                         self.beat();
                     }

@@ -119,15 +119,28 @@ impl Game {
         self.output.bank.push((self.tickets, deal, writes));
     }
 
+    pub(super) fn refresh_balance(&mut self, who: &str) {
+        let deal = Deal::Look(who.to_owned());
+        self.ask(Pending::Known(who.to_owned()), deal, Vec::new());
+    }
+
+    /// Reads the balances of all connected players, if a region has just returned.
+    pub(super) fn refresh_balances(&mut self) {
+        let Some(left) = self.refreshes.checked_sub(1) else {
+            return;
+        };
+        self.refreshes = left;
+        let connected = self.people.iter().filter(|(_, it)| it.session.is_some());
+        for who in connected.map(|(who, _)| who.clone()).collect::<Vec<_>>() {
+            self.refresh_balance(&who);
+        }
+    }
+
     /// Reads a player's balance and, optionally, their problem. Commands typed ahead wait for the
     /// answers, or they would see zeros.
     pub(super) fn load(&mut self, id: SessionId, who: &str, with_problem: bool) {
         let first = self.tickets + 1;
-        self.ask(
-            Pending::Known(who.to_owned()),
-            Deal::Look(who.to_owned()),
-            Vec::new(),
-        );
+        self.refresh_balance(who);
         if with_problem {
             self.ask_problem(who, 0);
         }
@@ -143,9 +156,14 @@ impl Game {
             return;
         };
         if answer.is_err() {
-            // The store will report no change for these keys.
+            if let Pending::Traded(offer) = &pending {
+                self.end_escrow(offer);
+            }
+            // The store will report no change for these keys. Commands that were typed ahead must
+            // see what other regions have written to them.
             for (key, _) in &writes {
                 self.heard(key);
+                self.apply_ignored(key);
             }
         }
         let loading = match &pending {

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use stdx::Instant;
 
 use crate::directions::canonicalize;
-use crate::game::bank::{Deal, Pending};
 use crate::game::login::span;
-use crate::game::{Game, Shown};
+use crate::game::{BEAT, Game, Shown};
 use crate::paint::bad;
 use crate::records::{Audience, Beat, Character, Location, PREFIX, Presence, Talk, decode};
 use crate::standing::Standing;
@@ -21,6 +20,8 @@ use crate::world::{Place, Room, Thing};
 const ROOM_TALK: Duration = Duration::from_secs(15);
 /// Messages older than this are shown with their age.
 pub(super) const FRESH: Duration = Duration::from_secs(20);
+/// How often balances are read after a region has returned: its accounts may follow its heartbeat.
+const REFRESHES: u8 = 3;
 /// Other messages older than this are dropped.
 const TALK_MAX: Duration = Duration::from_secs(24 * 3_600);
 
@@ -29,12 +30,14 @@ impl Game {
     pub fn on_record(&mut self, now: Instant, key: &str, value: Option<&[u8]>, is_own: bool) {
         self.now = now;
         if is_own {
-            if !self.heard(key) {
-                return;
-            }
-        } else if self.unheard.contains_key(key) {
+            self.heard(key);
+        }
+        if self.unheard.contains_key(key) {
+            self.ignored
+                .insert(key.to_owned(), value.map(<[u8]>::to_vec));
             return;
         }
+        self.ignored.remove(key);
         let name = key
             .strip_prefix(PREFIX)
             .and_then(|name| name.split_once('/'));
@@ -71,7 +74,10 @@ impl Game {
                     // open.
                     let said = Instant::from_nanos(at_ms.saturating_mul(1_000_000));
                     let heard = if self.is_open { now } else { said.min(now) };
-                    self.regions.insert(region.to_owned(), heard);
+                    let before = self.regions.insert(region.to_owned(), heard);
+                    if before.is_some_and(|before| now.since(before) > BEAT * 3) {
+                        self.refreshes = REFRESHES;
+                    }
                 }
             }
             Some(("edit", id)) => {
@@ -89,22 +95,27 @@ impl Game {
         }
     }
 
-    /// Counts a local write of a key as reported. Returns true if it was the last one in flight.
-    pub(super) fn heard(&mut self, key: &str) -> bool {
-        let Some(count) = self.unheard.get_mut(key) else {
-            return true;
-        };
-        *count -= 1;
-        let is_last = *count == 0;
-        if is_last {
-            self.unheard.remove(key);
+    /// Counts a local write of a key as reported.
+    pub(super) fn heard(&mut self, key: &str) {
+        if let Some(count) = self.unheard.get_mut(key) {
+            *count -= 1;
+            if *count == 0 {
+                self.unheard.remove(key);
+            }
         }
-        is_last
+    }
+
+    /// Applies what was ignored for the sake of a write that has been refused.
+    pub(super) fn apply_ignored(&mut self, key: &str) {
+        if let Some(value) = self.ignored.remove(key) {
+            self.on_record(self.now, key, value.as_deref(), false);
+        }
     }
 
     /// The store dropped events, and resends its whole state.
     pub fn forget_unheard(&mut self) {
         self.unheard.clear();
+        self.ignored.clear();
     }
 
     /// Applies the character of a connected player only if another region has saved it later.
@@ -115,6 +126,7 @@ impl Game {
             self.stop_work(who);
             self.set_character(who, Some(character));
             self.tell(who, "Your progress from another region has arrived.");
+            self.refresh_balance(who);
             self.look_around(who);
             self.update(who);
         }
@@ -289,9 +301,8 @@ impl Game {
             {
                 person.last_from = Some(talk.from.clone());
             }
-            // Refresh the balance: the player may have received coins.
-            let deal = Deal::Look(who.clone());
-            self.ask(Pending::Known(who.clone()), deal, Vec::new());
+            // The player may have received coins.
+            self.refresh_balance(who);
         }
         self.deliver(&talk.from, &talk.to, &text);
     }

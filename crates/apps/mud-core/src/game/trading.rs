@@ -162,10 +162,14 @@ impl Game {
         self.release(&offer.buyer);
     }
 
-    /// Aborts a trade whose payment failed: the seller keeps the thing.
-    pub(super) fn untrade(&mut self, offer: &Offer) {
+    /// Returns the thing to the seller, because the payment failed.
+    pub(super) fn end_escrow(&mut self, offer: &Offer) {
         let theirs = Place::Person(offer.seller.clone());
         self.things.put(&offer.thing, theirs);
+    }
+
+    /// Ends a trade whose payment failed.
+    pub(super) fn untrade(&mut self, offer: &Offer) {
         let buyer = person(&self.name_of(&offer.buyer));
         self.tell(&offer.seller, format!("{buyer} can't pay."));
         self.release(&offer.buyer);

@@ -398,3 +398,30 @@ fn a_purchase_during_which_the_connection_is_lost_is_delivered_once() {
     sign_in(&mut stage, "bob", 0);
     expect(&mut stage, "bob", "i", "Computers: 3 cpu.");
 }
+
+#[test]
+fn a_refused_purchase_keeps_the_progress_that_arrives_during_or_after_it() {
+    for is_pending in [false, true] {
+        let mut stage = partitioned(OLD_GATES, "down;down;quit");
+        stage.accounts.insert("bob@eu".to_owned(), 100);
+        sign_in(&mut stage, "bob", 0);
+        expect(&mut stage, "bob", "buy cpu 2;quit", "You buy 2");
+        sign_in(&mut stage, "bob", 1);
+        stage.accounts.clear();
+        stage.begin_line("bob", "buy cpu 1");
+        if !is_pending {
+            stage.settle();
+        }
+        stage.heal();
+        assert!(stage.log().contains("You have only 0"), "{}", stage.log());
+        expect(&mut stage, "bob", "i", "Computers: 3 cpu.");
+    }
+}
+
+#[test]
+fn balances_are_read_again_after_a_partition() {
+    let mut stage = partitioned(OLD_GATES, "look");
+    stage.accounts.insert("bob@eu".to_owned(), 100);
+    stage.heal();
+    expect(&mut stage, "bob", ";;;stats", "You have 100 coins.");
+}
