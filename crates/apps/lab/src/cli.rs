@@ -293,8 +293,13 @@ fn gallery(name: Option<&str>, output: &OutputArgs) -> Report {
 }
 
 fn check(path: &Path, html: Option<&Path>, states_max: u64) -> Result<Report, Error> {
+    let source = if path == "-" {
+        Path::new("/dev/stdin")
+    } else {
+        path
+    };
     if let Some(html) = html
-        && let (Ok(page), Ok(history)) = (html.canonicalize(), path.canonicalize())
+        && let (Ok(page), Ok(history)) = (html.canonicalize(), source.canonicalize())
         && page == history
     {
         return Err(Error::SameFile(html.to_owned()));

@@ -101,7 +101,7 @@ impl Verdict {
             Self::Undecided { states, .. } => format!(
                 "The search reached its limit after {states} states, so the history may or may \
                  not be linearizable. Raise --max-states, or record fewer concurrent or \
-                 unanswered writes per key."
+                 unanswered writes per key, or shorter values."
             ),
         }
     }

@@ -153,7 +153,9 @@ const fn observed(call: &Call) -> Option<&Bytes> {
 fn writer(records: &[Record], value: &Bytes, reader: &Call) -> Option<usize> {
     let writes = |record: &Record| match &record.call.operation {
         Operation::Put(written) | Operation::CompareAndSet { value: written, .. } => {
-            written == value && record.call.outcome != Outcome::Refused
+            written == value
+                && record.call.outcome != Outcome::Refused
+                && !core::ptr::eq(&raw const record.call, reader)
         }
         _ => false,
     };
@@ -177,6 +179,15 @@ fn explain(key: &str, records: &[Record], found: &Counterexample) -> String {
              {key} is {value}. Every other order fails here or earlier."
         )
     };
+    if let (Some(seen), Some(held)) = (observed(call), &found.value)
+        && seen != held
+        && quote(Some(seen)) == value
+    {
+        // Long values are abbreviated in the middle.
+        let at = seen.iter().zip(held).take_while(|(a, b)| a == b).count();
+        let [seen, held] = [seen, held].map(|it| quote(Some(&it.slice(at..it.len().min(at + 24)))));
+        text += &format!(" From byte {at}, it saw {seen} instead of {held}.");
+    }
     let has_appends = (records.iter()).any(|it| matches!(it.call.operation, Operation::Append(_)));
     if let Some(seen) = observed(call).filter(|_| !has_appends) {
         let seen_text = quote(Some(seen));
@@ -187,6 +198,9 @@ fn explain(key: &str, records: &[Record], found: &Counterexample) -> String {
                     " Only later, at line {}, is {seen_text} written.",
                     write.line
                 );
+            }
+            Some(write) if write.call.outcome == Outcome::Unknown => {
+                text += &format!(" Line {} may have written {seen_text}.", write.line);
             }
             Some(write) => text += &format!(" Line {} wrote {seen_text}.", write.line),
         }

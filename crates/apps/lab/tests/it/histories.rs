@@ -239,3 +239,40 @@ fn an_oversized_file_is_refused_unread() {
     let error = try_sim(&["check", file.path().to_str().unwrap()]).unwrap_err();
     assert_has(&error, &["cannot read"]);
 }
+
+#[test]
+fn long_values_that_differ_in_the_middle_are_told_apart() {
+    let [written, read] = ["1", "2"].map(|it| format!("{0}{it}{0}", "x".repeat(40)));
+    let put = line("k", "put", Some(&written), (0, 1), "ok");
+    let (answer, text) = check(put + &line("k", "get", Some(&read), (2, 3), "ok"));
+    assert_eq!(answer, Answer::No);
+    let words: Vec<&str> = text.split_whitespace().collect();
+    assert!(
+        words.join(" ").contains("From byte 40, it saw \"2x"),
+        "{text}"
+    );
+}
+
+#[test]
+fn unanswered_appends_that_nobody_read_do_not_make_a_long_history_hard() {
+    let (mut history, mut value) = (String::new(), String::new());
+    for nth in 0..30 {
+        history += &line(
+            "k",
+            "append",
+            Some(&format!("lost {nth};")),
+            (0, 1),
+            "unknown",
+        );
+    }
+    for nth in 1..=1_000 {
+        let (part, at) = (format!("{nth:032}"), 4 * nth);
+        value += &part;
+        history += &line("k", "append", Some(&part), (at, at + 1), "ok");
+        if nth % 2 == 0 {
+            history += &line("k", "get", Some(&value), (at + 2, at + 3), "ok");
+        }
+    }
+    let checked = check_with(history, &["--max-states", "200000"]);
+    assert_eq!(checked.unwrap().0, Answer::Yes);
+}

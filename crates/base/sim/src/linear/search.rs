@@ -246,13 +246,18 @@ fn unseen_writes(calls: &[Call]) -> BTreeSet<usize> {
     let unknown = unknown.filter(|(_, call)| call.outcome == Outcome::Unknown);
     // Only appends make one value a substring of another.
     let has_appends = (calls.iter()).any(|call| matches!(call.operation, Operation::Append(_)));
-    let seen_bytes: usize = seen.iter().map(|value| value.len()).sum();
+    // A value that is a prefix of the next has no substring that the next lacks.
+    let next = seen.iter().skip(1).map(Some).chain([None]);
+    let longest = seen.iter().zip(next);
+    let longest = longest.filter(|(value, next)| next.is_none_or(|next| !next.starts_with(value)));
+    let longest: Vec<&Bytes> = longest.map(|(value, _)| *value).collect();
+    let seen_bytes: usize = longest.iter().map(|value| value.len()).sum();
     if has_appends && seen_bytes.saturating_mul(unknown.clone().count()) > COMPARED_BYTES_MAX {
         return BTreeSet::new();
     }
     let is_seen = |bytes: &Bytes| {
         let contains = |value: &&Bytes| value.windows(bytes.len()).any(|window| window == bytes);
-        bytes.is_empty() || seen.contains(bytes) || has_appends && seen.iter().any(contains)
+        bytes.is_empty() || seen.contains(bytes) || has_appends && longest.iter().any(contains)
     };
     let unseen = unknown.filter(|(_, call)| match &call.operation {
         Operation::Put(bytes) | Operation::Append(bytes) => !is_seen(bytes),
