@@ -12,6 +12,7 @@ use cli_base::error::Hint;
 use cli_base::secret::random;
 use cli_base::{note, say};
 use market::client::{MarketClient, REQUEST_KEY};
+use market::import::is_outage;
 use market::show::{self, View};
 use market_proto::classic::v1 as pb;
 use tokio::time::sleep;
@@ -367,18 +368,27 @@ impl Buyer {
     /// Buys at most once, retrying if a reply is lost.
     async fn buy(&mut self, asked: &pb::BuyItemRequest) -> Result<pb::BuyItemReply> {
         let key: MetadataValue<_> = uuid(random()?).parse()?;
-        let mut attempt = 1;
+        let (mut attempt, mut was_cut) = (1, false);
         loop {
             let mut request = tonic::Request::new(asked.clone());
             request.metadata_mut().insert(REQUEST_KEY, key.clone());
-            match self.market.buy_item(request).await {
+            let status = match self.market.buy_item(request).await {
                 Ok(reply) => return Ok(reply.into_inner()),
-                Err(status) if status.code() == Code::Unavailable && attempt < ATTEMPTS => {
-                    attempt += 1;
-                    sleep(PAUSE).await;
-                }
+                Err(status) if is_outage(&status) => status,
                 Err(status) => return Err(status.into()),
+            };
+            // A connection that breaks during the call has another code than one that is refused.
+            was_cut |= status.code() != Code::Unavailable;
+            if attempt == ATTEMPTS && was_cut {
+                let message = "the connection broke, so the outcome of the purchase is unknown";
+                return Err(
+                    Hint::new(message, "check the item's stock before you buy again").into(),
+                );
+            } else if attempt == ATTEMPTS {
+                return Err(status.into());
             }
+            attempt += 1;
+            sleep(PAUSE).await;
         }
     }
 
