@@ -145,9 +145,14 @@ fn records(
             '"' if quoted.is_some() => {
                 if letters.next_if_eq(&'"').is_some() {
                     cell.push('"');
-                } else {
-                    quoted = None;
+                    continue;
                 }
+                // Text after the quote shows that it belongs to another row than the opening one.
+                let next = letters.clone().find(|next| *next != ' ');
+                if quoted != Some(line) && next.is_some_and(|it| it != delimiter && it != '\n') {
+                    break;
+                }
+                quoted = None;
             }
             c if quoted.is_some() => cell.push(c),
             '"' if cell.trim().is_empty() => {
@@ -210,6 +215,11 @@ fn read_csv(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
     let (_, headings) = records.next().ok_or_else(empty)?;
     check(&headings, mappings)?;
     let width = headings.len();
+    // A decimal comma can push a cell under an empty last heading.
+    let named = headings
+        .iter()
+        .rposition(|it| delimiter != ',' || !it.trim().is_empty());
+    let named = named.map_or(0, |last| last + 1);
     let layout = Layout::new(headings, mappings, false);
     // Some programs end every row with a delimiter. A surplus in some rows only means that their
     // cells have shifted, even if the last one is empty.
@@ -220,10 +230,10 @@ fn read_csv(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
         .min();
     let allowed = shortest.unwrap_or(0).max(width);
     let rows = records.map(|(place, cells)| {
-        let has_surplus_text = cells.iter().skip(width).any(|it| !it.trim().is_empty());
+        let has_surplus_text = cells.iter().skip(named).any(|it| !it.trim().is_empty());
         let overflows = has_surplus_text || cells.len() > allowed;
         Row {
-            overflow: overflows.then_some((cells.len(), width)),
+            overflow: overflows.then_some((cells.len(), named)),
             ..layout.row(place, &cells)
         }
     });

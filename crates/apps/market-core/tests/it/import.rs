@@ -397,3 +397,17 @@ fn headings_of_woocommerce_can_mean_something_else() {
         );
     }
 }
+
+#[test]
+fn a_stray_quote_or_a_trailing_delimiter_hides_no_mistake() {
+    expect![[r#"
+        error: line 2: a quote is opened and never closed
+
+        A | Others | $5 | 3 | ""
+        line 3: 4 cells for 3 headings: put quotes around a value that contains the delimiter
+    "#]]
+    .assert_eq(&import(&[
+        "name,price,quantity,description\nLamp,5,3,\"Nice\nStool,6,4,oak\nPipe,7,1,\"long\"\n",
+        "name,price,quantity,\nA,5,3,\nB,7,50,3\n",
+    ]));
+}
