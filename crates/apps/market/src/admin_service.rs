@@ -2,6 +2,7 @@
 
 use core::pin::Pin;
 use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use kv::accounts::PeopleError;
@@ -16,7 +17,7 @@ use market_core::settings::Settings;
 use market_core::{Draft, Entity as _, Party, Refusal};
 use market_proto::v1 as pb;
 use pb::office_server::Office as Service;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
@@ -96,7 +97,11 @@ fn as_entry(asked: pb::ImportRequest) -> import::Entry {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Office {
-    pub(crate) site: Arc<Site>,
+    site: Arc<Site>,
+    /// By the hash of an item's name: held from looking the name up until the item is stored, so
+    /// that overlapping imports list it once.
+    naming: Arc<[Mutex<()>]>,
+    hasher: RandomState,
 }
 
 fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
@@ -110,6 +115,14 @@ fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
 }
 
 impl Office {
+    pub(crate) fn new(site: Arc<Site>) -> Self {
+        Self {
+            site,
+            naming: (0..=u8::MAX).map(|_| Mutex::new(())).collect(),
+            hasher: RandomState::new(),
+        }
+    }
+
     /// Finds an account, and returns whether it has the seller role.
     async fn account(&self, name: &str) -> Result<(Party, bool), Refusal> {
         let person = self.site.visitors.people.find(name).await.map_err(failed)?;
@@ -142,6 +155,11 @@ impl Office {
         let seller = self.seller(&asked.seller, is_dry_run).await?;
         let creates_category = asked.create_category;
         let entry = as_entry(asked);
+        let [lock, ..] = self.hasher.hash_one(entry.stored_name()).to_le_bytes();
+        let naming = match entry.name.is_empty() {
+            true => None,
+            false => Some(self.naming[usize::from(lock)].lock().await),
+        };
         let mut named = shop.catalogue.named(&seller, &entry.stored_name()).await?;
         let has_sku = entry.sku.as_deref().is_some_and(|sku| !sku.is_empty());
         let has_variants =
@@ -165,6 +183,7 @@ impl Office {
             Ambiguity::UpdateNewest => import::apply(draft, &entry, &target),
         };
         let done = shop.counter.run(rule).await??;
+        drop(naming);
         shop.tell(done.fan);
         Ok(pb::ImportReply {
             item_id: done.id,

@@ -409,9 +409,7 @@ async fn serve_grpc(
         .layer(InterceptorLayer::new(CountCalls(Arc::clone(&site.traffic))))
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEPALIVE))
-        .add_service(OfficeServer::new(Office {
-            site: Arc::clone(site),
-        }))
+        .add_service(OfficeServer::new(Office::new(Arc::clone(site))))
         .add_service(MarketServer::new(Classic {
             shop: Arc::clone(&site.shop),
         }))

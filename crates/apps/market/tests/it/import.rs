@@ -183,3 +183,18 @@ async fn created_categories_keep_the_order_of_the_table() {
     assert_eq!(categories.into_inner().names[2..32], expected);
     market.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_imports_list_each_item_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    seller(&market, "ann").await;
+    let mut text = "name,price,quantity\n".to_owned();
+    for number in 0..150 {
+        writeln!(text, "Bead {number},1.50,10").unwrap();
+    }
+    let (one, other) = tokio::join!(import(&market, &text, false), import(&market, &text, false));
+    assert_eq!((one.refused, other.refused), (Vec::new(), Vec::new()));
+    assert_eq!(exported(&market, false).await.lines().count(), 151);
+    market.stop().await;
+}
