@@ -70,8 +70,8 @@ impl<'a> Block<'a> {
                     Ends::Quoted(delimiter) => match records::end(rest, delimiter) {
                         End::At(end) => Some(end),
                         End::Missing => None,
-                        // At the end of the input, an unclosed quote is a literal character.
-                        End::Open(_) => memchr(b'\n', rest),
+                        // A quote that the block does not close is a literal character.
+                        End::Open(quote) => memchr(b'\n', &rest[quote..]).map(|at| quote + at),
                     },
                 };
                 let len = end.unwrap_or(rest.len());

@@ -276,6 +276,7 @@ fn a_stray_quote_merges_no_rows() {
     for (name, rows) in [
         ("a.tsv", "t\tn\n\"Giliap\t1\nb\t2\nThe \"Best\" film\t4\n"),
         ("a.csv", "t,n\n\"Giliap,1\nb,2\n\"c, d\",4\n"),
+        ("c.csv", "t,u,n\n\"a\nb\",\"c,1\n\"d\",e,2\nf,g,4\n"),
         ("b.csv", "t;n\n\"Giliap;1\nb;2\n\"c; d\";4\n"),
         ("a.txt", "t,n\n\"a, x\nb\",1\nc,2\nd,4\n"),
     ] {
