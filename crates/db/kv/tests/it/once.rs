@@ -293,6 +293,13 @@ async fn a_sharded_cluster_names_the_slots_in_which_a_session_should_stay() {
     };
     assert_eq!(slots("a", 1).await, None);
     change(&frontends.handle(), |it| it.join(group(2), vec![n(1)])).await;
+    // The node learns of a configuration just after group 0 has applied it.
+    within("the node's new configuration", async {
+        while frontends.handle().database().slots_around(b"a") != Some(8_192..=16_383) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
     assert_eq!(slots("a", 3).await.unwrap(), "8192-16383");
     assert_eq!(slots("b", 1).await.unwrap(), "0-8191");
     frontends.close().await;
