@@ -105,8 +105,17 @@ impl Site {
     /// payment is refunded.
     pub(super) async fn expire_checkout(&self, id: &Id) -> Result<(), Refusal> {
         if let Some((stripe, session)) = self.open_session(id).await? {
-            match stripe.expire_session(&session).await {
-                Ok(session) => drop(self.apply(id, session).await?),
+            let ended = match stripe.expire_session(&session).await {
+                // Stripe refuses to expire a session that was paid, and its webhook may be lost.
+                Err(ApiError::Status { .. }) => stripe.session(&session).await,
+                ended => ended,
+            };
+            match ended {
+                Ok(session) => {
+                    if let Progress::Open(_) = self.apply(id, session).await? {
+                        warn!(order = %id.1, "Stripe has refused to expire an open session");
+                    }
+                }
                 Err(error) => warn!(order = %id.1, %error, "cannot expire a Stripe session"),
             }
         }

@@ -264,6 +264,7 @@ async fn cancelling_expires_the_session_or_refunds_a_payment_that_crossed_it() {
     shop.pay().await;
     let session = shop.stripe.lock().complete("paid");
     shop.anna.post(&format!("{}/cancel", shop.page), &[]).await;
+    assert_eq!(shop.refunded().await, [500], "without a webhook");
     shop.event(COMPLETED, &session).await;
     assert_eq!(shop.refunded().await, [500]);
     shop.end().await;
