@@ -221,7 +221,7 @@ fn account(name: &str, email: &Markup) -> Markup {
             details {
                 summary { "Delete this account" }
                 form.goods method="post" action="/me/remove" {
-                    p { "Your listings and your address are deleted. Your orders stay in the ledger." }
+                    p { "Your listings and your address are deleted, and unpaid orders are cancelled. Your orders stay in the ledger." }
                     label { "Your password" input type="password" name="password" required autocomplete="current-password"; }
                     button { "Delete permanently" }
                 }
@@ -258,7 +258,7 @@ pub(super) async fn leave(
 }
 
 impl Site {
-    /// Withdraws a party's items, and erases its wish list and address.
+    /// Cancels a party's unpaid orders, withdraws its items, and erases its wish list and address.
     pub(super) async fn clear(&self, party: &Party) -> Result<(), Refusal> {
         self.shop.catalogue.follow().await?;
         member::check_may_leave(&self.shop.catalogue.settings(), party)?;
@@ -266,6 +266,7 @@ impl Site {
             let why = "this account has open orders: ship or cancel them first";
             return Err(Refusal::State(why.into()));
         }
+        self.cancel_unpaid(party).await?;
         let counter = &self.shop.counter;
         let (offers, _) = self.shop.catalogue.of_seller(party, usize::MAX).await?;
         for offer in offers {

@@ -126,16 +126,8 @@ pub(super) async fn take_back(
     Path(id): Path<String>,
 ) -> Page {
     let order = OrderId::typed(&id);
-    let id = (member.party.clone(), order.clone());
-    let rule = move |draft: &mut Draft<'_>| cancel(draft, &id.0, &id);
-    match site.shop.counter.run(rule).await {
-        Ok(fans) => {
-            for fan in fans {
-                site.shop.tell(Some(fan));
-            }
-            site.expire_checkout(&(member.party, order.clone())).await?;
-            Ok(see(&format!("/orders/{order}")))
-        }
+    match site.cancel_order(&member.party, &order).await {
+        Ok(()) => Ok(see(&format!("/orders/{order}"))),
         Err(refusal) => site.order_page(&member, &order, Some(&refusal)).await,
     }
 }
@@ -187,6 +179,32 @@ impl Site {
             orders.push(order);
         }
         Ok((orders, next))
+    }
+
+    async fn cancel_order(&self, buyer: &Party, order: &OrderId) -> Result<(), Refusal> {
+        let id = (buyer.clone(), order.clone());
+        let rule = move |draft: &mut Draft<'_>| cancel(draft, &id.0, &id);
+        for fan in self.shop.counter.run(rule).await? {
+            self.shop.tell(Some(fan));
+        }
+        self.expire_checkout(&(buyer.clone(), order.clone())).await
+    }
+
+    /// Cancels every order of a buyer that waits for a payment.
+    pub(super) async fn cancel_unpaid(&self, buyer: &Party) -> Result<(), Refusal> {
+        let mut from = None;
+        loop {
+            let (orders, next) = self.orders(buyer, from).await?;
+            for order in orders {
+                if matches!(order.pay, Pay::Due { .. }) {
+                    self.cancel_order(buyer, &order.id).await?;
+                }
+            }
+            if next.is_none() {
+                return Ok(());
+            }
+            from = next;
+        }
     }
 
     async fn order_page(

@@ -324,3 +324,15 @@ async fn a_total_below_stripes_minimum_is_explained() {
     );
     shop.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_an_account_expires_the_sessions_of_its_unpaid_orders() {
+    let mut shop = Shop::with_order("USD", &["5"]).await;
+    shop.pay().await;
+    let password = [("password", "long enough")];
+    assert_eq!(shop.anna.post("/me/remove", &password).await.to, "/");
+    assert_eq!(shop.stripe.lock().sessions[0]["status"], "expired");
+    let mut ben = Browser::join(&shop.market.web, "Ben").await;
+    assert_eq!(put(&mut ben, "1", "1").await.to, "/cart");
+    shop.end().await;
+}
