@@ -462,7 +462,7 @@ fn settle(
                 provider: provider.clone(),
                 until,
             };
-            hold_all(draft, buyer, order, until)?;
+            hold_all(draft, buyer.id(), order, until)?;
             payment::take_early(draft, buyer, order)
         }
     }
@@ -615,17 +615,17 @@ pub fn can_be_had(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
     Ok(true)
 }
 
-/// Moves the reservation from the buyer's cart to the order, until it is paid.
-fn hold_all(
+/// Reserves the order's goods until it is paid, in place of the holder `previous`.
+pub(crate) fn hold_all(
     draft: &mut Draft<'_>,
-    buyer: &Party,
+    previous: &str,
     order: &Order,
     until: Moment,
 ) -> Result<(), Halt> {
     let now = draft.now();
     for line in &order.lines {
         let mut shelf = shelf(draft, line.item)?;
-        shelf.holds.retain(|hold| *hold.by != *buyer.id());
+        shelf.holds.retain(|hold| *hold.by != *previous);
         let hold = Hold {
             by: holder(&order.id).into(),
             quantity: line.quantity,

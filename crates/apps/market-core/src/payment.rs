@@ -9,6 +9,8 @@
 //! | duplicate | ignored |
 //! | never | the reservation expires at the order's deadline |
 
+use core::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::coupon;
@@ -16,7 +18,7 @@ use crate::delivery::tell_buyer;
 use crate::draft::{Draft, Entity, Halt};
 use crate::journal::{Entry, What};
 use crate::key::Key;
-use crate::order::{Order, OrderId, Pay, can_be_had, fulfil, holder, release};
+use crate::order::{Order, OrderId, Pay, can_be_had, fulfil, hold_all, holder, release};
 use crate::{Moment, Money, Party, Refusal};
 
 /// The key prefix of all refunds.
@@ -146,6 +148,41 @@ pub(crate) fn note(draft: &mut Draft<'_>, what: What, who: &Party, order: &Order
         who: who.clone(),
         order: Some(order.clone()),
     });
+}
+
+/// Reserves an unpaid order's goods and coupon for another `hold`, because a payment begins.
+///
+/// # Errors
+///
+/// When a payment would be refunded.
+pub fn renew(draft: &mut Draft<'_>, id: &(Party, OrderId), hold: Duration) -> Result<(), Halt> {
+    let Some(found) = draft.get::<Order>(id)? else {
+        return Ok(());
+    };
+    let Pay::Due { provider, .. } = found.pay.clone() else {
+        return Ok(());
+    };
+    let refusal = |cause: &str| {
+        let advice = "a payment would be refunded: cancel the order, or try again later";
+        Halt::from(Refusal::State(format!("{cause}, so {advice}").into()))
+    };
+    if !can_be_had(draft, &found)? {
+        return Err(refusal("an item of this order is no longer available"));
+    }
+    let until = draft.now().after(hold);
+    if let Some(code) = &found.coupon {
+        match coupon::claim(draft, &(code.clone(), id.0.clone()), &id.1, Some(until)) {
+            Err(Halt::Refused(Refusal::State(_))) => {
+                return Err(refusal("the coupon of this order is no longer available"));
+            }
+            claimed => claimed?,
+        }
+    }
+    hold_all(draft, &holder(&id.1), &found, until)?;
+    let mut order = Order::clone(&found);
+    order.pay = Pay::Due { provider, until };
+    draft.put(id, order);
+    Ok(())
 }
 
 /// Handles a provider's message about an order.

@@ -8,7 +8,7 @@ use market_core::delivery::cancel;
 use market_core::goods::{Change, Item, Rating, update};
 use market_core::notice::News;
 use market_core::order::{Method, Order, OrderId, Pay, Purchase, Wanted};
-use market_core::payment::{Event, Message, REFUNDS, on_message};
+use market_core::payment::{Event, Message, REFUNDS, on_message, renew};
 use market_core::reserved::{RESERVED, resolve};
 use market_core::wish::{FanId, rate, tell, wish};
 use market_core::{Party, Refusal, classic};
@@ -106,6 +106,50 @@ fn a_declined_order_keeps_its_goods_and_coupon_and_can_be_paid() {
     assert_eq!((order.total().minor, order.pay), (500, Pay::Paid));
     assert_eq!(market.database.begin_with(REFUNDS).count(), 0);
     assert_eq!(market.assert_sound().sold, 1);
+}
+
+fn press_pay(market: &mut Market, order: &Order) -> Result<(), Refusal> {
+    let id = (anna(), order.id.clone());
+    market.run(move |draft| renew(draft, &id, HOLD))
+}
+
+#[test]
+fn beginning_a_late_payment_reserves_the_goods_and_the_coupon_again() {
+    let mut market = Market::new();
+    let (vase, lamp) = (
+        market.sell(&shop(), "Vase", 1),
+        market.sell(&shop(), "Lamp", 1),
+    );
+    issue_half(&mut market);
+    let order = buy(&mut market, vase, "a", Some("half"), later());
+    market.now = market.now.after(HOLD * 2);
+    for _ in 0..2 {
+        press_pay(&mut market, &order).unwrap();
+    }
+    market.assert_sound();
+    put(&mut market, ben(), vase, 1).unwrap_err();
+    put(&mut market, ben(), lamp, 1).unwrap();
+    let refused = market.run(|draft| check_out(draft, &ben(), "b", Some("half"), &Method::Direct));
+    assert!(refused.unwrap_err().to_string().contains("used up"));
+    report(&mut market, &order, Event::Paid);
+    assert_eq!(market.database.begin_with(REFUNDS).count(), 0);
+    assert_eq!(market.assert_sound().sold, 1);
+}
+
+#[test]
+fn a_payment_does_not_begin_once_the_coupon_is_used_elsewhere() {
+    let mut market = Market::new();
+    let item = market.sell(&shop(), "Vase", 5);
+    issue_half(&mut market);
+    let order = buy(&mut market, item, "a", Some("half"), later());
+    market.now = market.now.after(HOLD * 2);
+    buy(&mut market, item, "b", Some("half"), Method::Direct);
+    let refusal = press_pay(&mut market, &order).unwrap_err().to_string();
+    assert!(
+        refusal.contains("the coupon of this order is no longer"),
+        "{refusal}"
+    );
+    market.assert_sound();
 }
 
 #[test]

@@ -23,7 +23,7 @@ use crate::counter::now;
 
 /// The reservation time of a cart, and that of an unpaid order.
 const HOLD: Duration = Duration::from_mins(15);
-const PAYMENT_TIMEOUT: Duration = Duration::from_mins(30);
+pub(super) const PAYMENT_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// A line of a cart, with the item as it is now.
 struct Row {

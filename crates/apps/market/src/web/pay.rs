@@ -14,11 +14,12 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use hmac::{Hmac, Mac as _};
 use market_core::order::{Order, OrderId};
-use market_core::payment::{Event, Message, REFUNDS, Refund, on_message, refunded};
+use market_core::payment::{Event, Message, REFUNDS, Refund, on_message, refunded, renew};
 use market_core::{Draft, Key, Money, Party, Refusal, decode};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
+use super::cart::PAYMENT_TIMEOUT;
 use super::fields::{Fields, in_address};
 use super::page_error::PageError;
 use super::visitor::Member;
@@ -147,14 +148,9 @@ pub(super) async fn go(
     let market_core::order::Pay::Due { provider, .. } = &order.pay else {
         return Ok(see(&here));
     };
-    let due = order.clone();
-    let rule = move |draft: &mut Draft<'_>| market_core::order::can_be_had(draft, &due);
-    let why = "an item of this order is no longer available, so a payment would be refunded: \
-               cancel the order, or try again later";
-    let can_be_paid = site.shop.counter.run(rule).await?;
-    let may_start = can_be_paid
-        .then_some(())
-        .ok_or_else(|| Refusal::State(why.into()));
+    let key = id.clone();
+    let rule = move |draft: &mut Draft<'_>| renew(draft, &key, PAYMENT_TIMEOUT);
+    let may_start = site.shop.counter.run(rule).await;
     if let Some(stripe) = site.stripe(provider) {
         return super::stripe::pay(&site, stripe, &member, &id, may_start).await;
     }
