@@ -225,6 +225,45 @@ pub fn create(
     Ok(id)
 }
 
+/// The digest of a seller's last form for a new item, and the item that it created.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Submitted {
+    digest: Box<str>,
+    item: u64,
+}
+
+impl Entity for Submitted {
+    type Id = Party;
+
+    fn key(seller: &Party) -> Key {
+        Key::of("submitted", &[seller.id()])
+    }
+}
+
+/// As [`create`], but idempotent: repeating the seller's last form, which `digest` identifies,
+/// returns the same item.
+///
+/// # Errors
+///
+/// As [`create`].
+pub fn create_once(
+    draft: &mut Draft<'_>,
+    seller: &Party,
+    digest: &str,
+    goods: &Goods,
+    listing: &Listing,
+) -> Result<u64, Halt> {
+    if let Some(last) = draft.get::<Submitted>(seller)?
+        && *last.digest == *digest
+        && listed(draft, last.item)?.is_some()
+    {
+        return Ok(last.item);
+    }
+    let (digest, item) = (digest.into(), create(draft, seller, goods, listing)?);
+    draft.put(seller, Submitted { digest, item });
+    Ok(item)
+}
+
 /// A further variant of an existing item.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct NewVariant {

@@ -9,6 +9,7 @@ use crate::address::Address;
 use crate::cart::{Cart, set};
 use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
+use crate::listing::Submitted;
 use crate::shipping::Rates;
 use crate::words::{Home, Terms};
 use crate::{Party, Refusal, settings};
@@ -53,6 +54,7 @@ pub fn leave(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt> {
     check_may_leave(&*settings::current(draft)?, party)?;
     draft.remove::<Address>(party);
     draft.remove::<Rates>(party);
+    draft.remove::<Submitted>(party);
     draft.need([Cart::key(party), Home::key(party), Terms::key(party)])?;
     let cart = draft.get::<Cart>(party)?.unwrap_or_default();
     for line in &cart.lines {

@@ -32,7 +32,7 @@ document.addEventListener('change', (event) => {
   if (event.target.hasAttribute('data-review')) review(event.target.form);
 });
 
-// A form that is in flight isn't sent twice; the server would know, but people wonder.
+// A form that is in flight is not sent twice.
 document.addEventListener('submit', (event) => {
   const form = event.target;
   const question = event.submitter?.dataset.confirm;

@@ -102,6 +102,32 @@ async fn a_buyer_joins_finds_buys_once_and_rates() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_form_that_is_submitted_twice_lists_one_item() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    let mut shop = seller(&market, "Shop").await;
+    let first = shop.get("/desk/new").await.field("key");
+    let second = shop.get("/desk/new").await.field("key");
+    for (key, name, page) in [
+        (&first, "Lamp", "/items/1"),
+        (&first, "Lamp", "/items/1"),
+        (&first, "Vase", "/items/2"),
+        (&second, "Vase", "/items/3"),
+    ] {
+        let fields = [
+            ("key", key.as_str()),
+            ("name", name),
+            ("category", "Others"),
+            ("price", "1"),
+            ("quantity", "1"),
+        ];
+        assert_eq!(shop.post("/desk/new", &fields).await.to, page);
+    }
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn texts_of_users_stay_texts() {
     let dir = tempfile::tempdir().unwrap();
     let market = Running::start(dir.path()).await;

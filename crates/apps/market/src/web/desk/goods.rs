@@ -9,6 +9,7 @@ use market_core::goods::{self, Category, Goods};
 use market_core::listing::{self, Form, Listing, NewVariant, Outcome};
 use market_core::{Currency, Draft, Refusal, picture};
 use maud::{Markup, html};
+use sha2::{Digest as _, Sha256};
 
 use super::Seller;
 use crate::catalogue::Offer;
@@ -91,6 +92,7 @@ fn form(action: &str, typed: &Fields, categories: &Categories, currency: Currenc
     let chosen = chosen.map_or(CategoryId::OTHERS, |id| categories.resolve(id));
     html! {
         form.goods method="post" action=(action) {
+            @if let Some(key) = typed.get("key") { input type="hidden" name="key" value=(key); }
             @if let Some(baseline) = typed.get("shown") { input type="hidden" name="shown" value=(baseline); }
             @for (name, value) in typed.with_prefix("shown-") { (shown(name, value)) }
             label { "Name" input name="name" value=(typed.raw("name")) required maxlength="200" dir="auto"; }
@@ -247,7 +249,8 @@ pub(in crate::web) async fn blank(State(site): State<Arc<Site>>, Seller(member):
     if !is_admitted || site.check_seller(&member).await.is_err() {
         return Ok(see("/desk"));
     }
-    site.new_page(&member, &Fields::default(), None).await
+    let fields = Fields::from_iter([("key", site.shop.new_key())]);
+    site.new_page(&member, &fields, None).await
 }
 
 pub(in crate::web) async fn sell(
@@ -265,7 +268,13 @@ pub(in crate::web) async fn sell(
             site.shop.currency,
         )?;
         let (goods, listing) = (form.goods.checked()?, form.listing);
-        let rule = move |draft: &mut Draft<'_>| listing::create(draft, &seller, &goods, &listing);
+        // The digest covers the values too: a seller may go back and list another item.
+        let digest = || hex::encode(Sha256::digest(format!("{fields:?}")));
+        let digest = fields.has("key").then(digest);
+        let rule = move |draft: &mut Draft<'_>| match &digest {
+            Some(digest) => listing::create_once(draft, &seller, digest, &goods, &listing),
+            None => listing::create(draft, &seller, &goods, &listing),
+        };
         site.shop.counter.run(rule).await
     };
     match sold.await {
