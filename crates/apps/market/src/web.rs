@@ -8,6 +8,7 @@ mod admin;
 mod books;
 mod cart;
 mod desk;
+mod detached;
 mod email;
 mod fields;
 mod frame;
@@ -38,6 +39,7 @@ use axum::serve::IncomingStream;
 use listen::{Arrivals, Stream};
 
 pub(crate) use self::account::check_password;
+use self::detached::{Detached, finish_posts};
 use self::page_error::PageError;
 pub(crate) use self::pay::Payments;
 pub use self::pay::{Provider, demo::provider as demo_provider};
@@ -213,7 +215,7 @@ pub(crate) async fn serve(
     site: Arc<Site>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let traffic = Arc::clone(&site.traffic);
+    let (traffic, detached) = (Arc::clone(&site.traffic), Detached::new());
     let router = routes()
         .layer(from_fn_with_state(Arc::clone(&site), visitor::admit))
         .layer(from_fn_with_state(Arc::clone(&site), frame::with_settings))
@@ -221,10 +223,13 @@ pub(crate) async fn serve(
         .merge(pictures::files())
         .with_state(site)
         .merge(files())
+        .layer(from_fn_with_state(detached.clone(), finish_posts))
         .layer(from_fn(guard))
         .layer(from_fn_with_state(traffic, count_response));
     let service = router.into_make_service_with_connect_info::<Peer>();
     axum::serve(Incoming(arrivals), service)
         .with_graceful_shutdown(shutdown)
-        .await
+        .await?;
+    detached.drain().await;
+    Ok(())
 }
