@@ -10,6 +10,7 @@ use stdx::Instant;
 
 use crate::directions::canonicalize;
 use crate::game::login::span;
+use crate::game::rewards::PAYER_TIMEOUT;
 use crate::game::{BEAT, Game, Shown};
 use crate::paint::bad;
 use crate::records::{Audience, Beat, Character, Location, PREFIX, Presence, Talk, decode};
@@ -20,6 +21,8 @@ use crate::world::{Place, Room, Thing};
 const ROOM_TALK: Duration = Duration::from_secs(15);
 /// Messages older than this are shown with their age.
 pub(super) const FRESH: Duration = Duration::from_secs(20);
+/// A region without a heartbeat for longer than this is cut off.
+const SILENCE_MAX: Duration = BEAT.saturating_mul(3);
 /// How often balances are read after a region has returned: its accounts may follow its heartbeat.
 const REFRESHES: u8 = 3;
 /// Other messages older than this are dropped.
@@ -75,7 +78,7 @@ impl Game {
                     let said = Instant::from_nanos(at_ms.saturating_mul(1_000_000));
                     let heard = if self.is_open { now } else { said.min(now) };
                     let before = self.regions.insert(region.to_owned(), heard);
-                    if before.is_some_and(|before| now.since(before) > BEAT * 3) {
+                    if before.is_some_and(|before| now.since(before) > SILENCE_MAX) {
                         self.refreshes = REFRESHES;
                     }
                 }
@@ -93,6 +96,15 @@ impl Game {
             }
             _ => {}
         }
+    }
+
+    /// Whether a disconnected player may have signed in at a region that this one has not caught
+    /// up with. Saving their character here would undo their progress there.
+    pub(super) fn may_play_elsewhere(&self, who: &str) -> bool {
+        let is_silent =
+            |heard: &Instant| (SILENCE_MAX..PAYER_TIMEOUT).contains(&self.now.since(*heard));
+        self.people.get(who).is_some_and(|it| it.session.is_none())
+            && (self.refreshes > 0 || self.regions.values().any(is_silent))
     }
 
     /// Counts a local write of a key as reported.

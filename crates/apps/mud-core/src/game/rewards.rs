@@ -16,7 +16,7 @@ use crate::game::merging::FRESH;
 use crate::records::{decode, encode, key};
 
 /// A payer that has been silent for this long is presumed lost, and the claiming region pays.
-const PAYER_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
+pub(super) const PAYER_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Claim {

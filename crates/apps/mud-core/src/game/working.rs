@@ -125,6 +125,9 @@ impl Game {
             .map(|work| work.kind)
         {
             Some(Kind::Mine(left)) => self.mine_once(who, left),
+            Some(kind @ Kind::Solve(_)) if self.may_play_elsewhere(who) => {
+                self.begin_work(who, kind);
+            }
             Some(Kind::Solve(since)) => self.solve_once(who, since),
             Some(Kind::Fight(at)) => {
                 let works = self.attempt(who) == Attempt::Works;

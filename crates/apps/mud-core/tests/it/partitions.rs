@@ -425,3 +425,23 @@ fn balances_are_read_again_after_a_partition() {
     stage.heal();
     expect(&mut stage, "bob", ";;;stats", "You have 100 coins.");
 }
+
+#[test]
+fn a_disconnected_character_does_not_solve_over_progress_in_another_region() {
+    let mut stage = partitioned(OLD_GATES, "look");
+    play(&mut stage, "bob", "solve");
+    stage.lose("bob");
+    sign_in(&mut stage, "bob", 1);
+    expect(&mut stage, "bob", ROBOT, "You have done it");
+    let saved = |stage: &Stage| {
+        let mut records = stage.regions[0].store.iter();
+        let found = records.find(|(key, _)| key.ends_with("person/bob@eu"));
+        found.unwrap().1.clone()
+    };
+    let before = (saved(&stage), stage.problems.clone());
+    stage.pass(500 * SECOND);
+    assert_eq!((saved(&stage), stage.problems.clone()), before);
+    let quests = play(&mut stage, "bob", "quests");
+    stage.heal();
+    assert_eq!(play(&mut stage, "bob", "quests"), quests);
+}
