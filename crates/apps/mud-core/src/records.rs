@@ -128,6 +128,17 @@ pub(crate) struct Presence {
     /// The connection is lost.
     pub(crate) lost: bool,
     pub(crate) since_ms: u64,
+    /// Orders the player's sign-ins; a restart keeps it. Zero if an earlier release wrote the record.
+    #[serde(default)]
+    pub(crate) entered_ms: u64,
+}
+
+impl Presence {
+    /// Whether the player stays here, although another region has written `other` later, as it does
+    /// at a restart.
+    pub(crate) const fn outranks(&self, other: &Self) -> bool {
+        (other.lost || !self.lost) && 0 < other.entered_ms && other.entered_ms < self.entered_ms
+    }
 }
 
 /// The room in which a player is. It is stored apart from the [`Character`], whose room it overrides,

@@ -360,7 +360,9 @@ impl Game {
             session.stage = Stage::Playing(who.to_owned());
             session.waits = false;
         }
-        self.note_presence(who, false);
+        // Later than the known sign-in, even if the other region's clock is ahead.
+        let entered_ms = self.now_ms().max(self.entered_ms(who).saturating_add(1));
+        self.publish_presence(who, false, entered_ms);
         // In a partition, saving an unchanged character would undo its progress in another region.
         if self.character(who) != Some(&stored) {
             self.save(who);
@@ -414,10 +416,20 @@ impl Game {
 
     /// Publishes that a player is present in this region.
     pub(super) fn note_presence(&mut self, who: &str, lost: bool) {
+        self.publish_presence(who, lost, self.entered_ms(who));
+    }
+
+    fn entered_ms(&self, who: &str) -> u64 {
+        let presence = self.people.get(who).and_then(|it| it.presence.as_ref());
+        presence.map_or(0, |it| it.entered_ms)
+    }
+
+    fn publish_presence(&mut self, who: &str, lost: bool, entered_ms: u64) {
         let presence = Presence {
             region: self.region.clone(),
             lost,
             since_ms: self.now_ms(),
+            entered_ms,
         };
         let record = crate::records::encode(&presence);
         self.set_presence(who, Some(presence));

@@ -200,6 +200,13 @@ impl Game {
         if presence.as_ref().is_some_and(|it| it.region == self.region) {
             return self.set_presence(who, presence);
         }
+        if let (Some(known), Some(other)) = (&person.presence, &presence)
+            && known.region == self.region
+            && known.outranks(other)
+        {
+            let lost = known.lost;
+            return self.note_presence(who, lost);
+        }
         if let Some(id) = person.session {
             // A connection that another region has lost or closed does not displace a live one.
             let Some(live) = presence.as_ref().filter(|it| !it.lost) else {

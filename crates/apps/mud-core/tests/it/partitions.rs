@@ -445,3 +445,31 @@ fn a_disconnected_character_does_not_solve_over_progress_in_another_region() {
     stage.heal();
     assert_eq!(play(&mut stage, "bob", "quests"), quests);
 }
+
+#[test]
+fn a_restart_with_an_idle_connection_is_not_a_later_sign_in() {
+    let mut stage = partitioned(OLD_GATES, "look");
+    stage.connect("second", 1);
+    play(&mut stage, "second", "bob;secret1");
+    stage.hand_over(0, true);
+    stage.heal();
+    let connected = [0, 1].map(|at| stage.regions[at].game.is_connected("bob"));
+    assert_eq!(connected, [false, true]);
+}
+
+#[test]
+fn a_region_that_returns_leaves_a_disconnected_player_where_they_signed_in_last() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    sign_up(&mut stage, "ann");
+    sign_up(&mut stage, "bob");
+    sign_in(&mut stage, "ann", 1);
+    stage.direct("the regions are cut off");
+    stage.pass(60 * SECOND);
+    sign_in(&mut stage, "bob", 1);
+    stage.lose("bob");
+    play(&mut stage, "ann", "tell bob for later");
+    stage.restart(0);
+    stage.heal();
+    stage.connect("bob", 1);
+    expect(&mut stage, "bob", "bob;secret1", "for later");
+}
