@@ -195,8 +195,8 @@ pub struct Game {
     room_talk: u64,
     /// The time of the last message that was handled from each slot of the other regions.
     talks_heard: BTreeMap<String, u64>,
-    /// Their messages that were loaded before the game was opened, by slot.
-    early_talks: Vec<(String, Talk)>,
+    /// Their messages that wait to be sorted and delivered, by slot.
+    new_talks: Vec<(String, Talk)>,
     /// The number of local writes per key that the store has not reported yet.
     unheard: BTreeMap<String, u32>,
     /// The latest ignored value of such keys. It holds if the last of those writes is refused.
@@ -310,7 +310,7 @@ impl Game {
             last_talk: (0, 0),
             room_talk: 0,
             talks_heard: BTreeMap::new(),
-            early_talks: Vec::new(),
+            new_talks: Vec::new(),
             unheard: BTreeMap::new(),
             ignored: BTreeMap::new(),
             refreshes: 0,
@@ -352,6 +352,9 @@ impl Game {
 
     /// Takes the output accumulated since the last call.
     pub fn take(&mut self) -> Output {
+        if self.is_open {
+            self.deliver_talks();
+        }
         core::mem::take(&mut self.output)
     }
 

@@ -271,16 +271,25 @@ impl Game {
     /// Delivers the messages that arrived during a planned restart: those that the last run has not
     /// `heard`. After a crash that is unknown, and none is delivered.
     pub(super) fn hear_early_talks(&mut self, heard: Option<BTreeMap<String, u64>>) {
-        let mut talks = core::mem::take(&mut self.early_talks);
+        let all = self
+            .new_talks
+            .iter()
+            .map(|(id, talk)| (id.clone(), talk.at_ms));
+        self.talks_heard = heard.unwrap_or_else(|| all.collect());
+        self.deliver_talks();
+    }
+
+    /// Delivers messages in the order in which they were sent. After a partition, they arrive in
+    /// the order of their keys.
+    pub(super) fn deliver_talks(&mut self) {
+        let mut talks = core::mem::take(&mut self.new_talks);
         talks.sort_by_key(|(_, talk)| talk.at_ms);
-        let all = || talks.iter().map(|(id, talk)| (id.clone(), talk.at_ms));
-        self.talks_heard = heard.unwrap_or_else(|| all().collect());
         for (id, talk) in talks {
-            self.hear(&id, Some(talk));
+            self.deliver_talk(id, talk);
         }
     }
 
-    /// Handles a message from another region.
+    /// Queues a message from another region.
     fn hear(&mut self, id: &str, talk: Option<Talk>) {
         let (region, slot) = id.split_once('/').unwrap_or((id, ""));
         let is_ours = region == self.region;
@@ -290,14 +299,14 @@ impl Game {
         {
             self.last_talk = self.last_talk.max((talk.at_ms, slot));
         }
-        let Some(talk) = talk.filter(|_| !is_ours) else {
-            return;
-        };
-        if !self.is_open {
-            return self.early_talks.push((id.to_owned(), talk));
+        if let Some(talk) = talk.filter(|_| !is_ours) {
+            self.new_talks.push((id.to_owned(), talk));
         }
+    }
+
+    fn deliver_talk(&mut self, id: String, talk: Talk) {
         // The store resends all records after it has dropped events.
-        if self.talks_heard.insert(id.to_owned(), talk.at_ms) == Some(talk.at_ms) {
+        if self.talks_heard.insert(id, talk.at_ms) == Some(talk.at_ms) {
             return;
         }
         let age = Duration::from_millis(self.now_ms().saturating_sub(talk.at_ms));

@@ -473,3 +473,17 @@ fn a_region_that_returns_leaves_a_disconnected_player_where_they_signed_in_last(
     stage.connect("bob", 1);
     expect(&mut stage, "bob", "bob;secret1", "for later");
 }
+
+#[test]
+fn chat_arrives_in_order_after_a_partition() {
+    let mut stage = partitioned(OLD_GATES, "look");
+    sign_up(&mut stage, "ann");
+    sign_in(&mut stage, "bob", 1);
+    let sent: Vec<_> = (0..14).map(|at| format!("msg{at:02}")).collect();
+    for text in &sent {
+        play(&mut stage, "ann", &format!("chat {text}"));
+    }
+    let heard = stage.sees("bob", Stage::heal).join("\n");
+    let positions = sent.iter().map(|text| heard.find(text).unwrap());
+    assert!(positions.is_sorted(), "{heard}");
+}
