@@ -88,12 +88,7 @@ impl Game {
                     self.edits.insert(id.to_owned(), edit);
                 }
             }
-            Some(("complaint", id)) => {
-                match decode(value) {
-                    Some(complaint) => self.complaints.insert(id.to_owned(), complaint),
-                    None => self.complaints.remove(id),
-                };
-            }
+            Some(("complaint", id)) => self.see_complaint(id, decode(value)),
             _ => {}
         }
     }

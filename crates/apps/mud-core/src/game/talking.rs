@@ -209,13 +209,21 @@ impl Game {
         };
         let id = format!("{}-{}-{who}", self.region, complaint.at_ms);
         self.keep(key("complaint", &id), Some(encode(&complaint)));
-        self.complaints.insert(id, complaint);
         self.tell(who, "Thank you. The moderators read it.");
-        self.tell_moderators(&format!(
-            "{} {}",
-            bad(&format!("{} reports:", self.name_of(who))),
-            talk(text)
-        ));
+        self.see_complaint(&id, Some(complaint));
+    }
+
+    /// Sets a report from any region, and notifies this region's moderators of a new one.
+    pub(super) fn see_complaint(&mut self, id: &str, complaint: Option<Complaint>) {
+        let Some(complaint) = complaint else {
+            self.complaints.remove(id);
+            return;
+        };
+        let by = bad(&format!("{} reports:", complaint.by));
+        let text = format!("{by} {}", talk(&complaint.text));
+        if self.complaints.insert(id.to_owned(), complaint).is_none() && self.is_open {
+            self.tell_moderators(&text);
+        }
     }
 
     /// Sets a player's prompt.

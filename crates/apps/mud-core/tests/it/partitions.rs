@@ -487,3 +487,15 @@ fn chat_arrives_in_order_after_a_partition() {
     let positions = sent.iter().map(|text| heard.find(text).unwrap());
     assert!(positions.is_sorted(), "{heard}");
 }
+
+#[test]
+fn a_report_notifies_a_moderator_in_any_region_once() {
+    for at in [0, 1] {
+        let mut stage = Stage::new(&["eu", "us"]);
+        sign_up(&mut stage, "ann");
+        sign_up(&mut stage, "bob");
+        sign_in(&mut stage, "bob", at);
+        let seen = stage.sees("ann", |stage| stage.type_line("bob", "report noise"));
+        assert_eq!(seen, ["Bob reports: noise"]);
+    }
+}
