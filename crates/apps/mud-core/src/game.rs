@@ -380,6 +380,10 @@ impl Game {
                 Wake::Respawn(id) => self.respawn(&id),
                 Wake::Beat => {
                     self.pay_claims();
+                    if self.refreshes == 1 {
+                        // A region has returned, and its rooms and things have had time to arrive.
+                        self.return_strays();
+                    }
                     self.refresh_balances();
                     if !self.regions.is_empty() {
                         self.beat();

@@ -22,14 +22,20 @@ impl Game {
         }
         let is_gone = |room: &&String| !self.rooms.contains_key(*room);
         let occupied: Vec<String> = self.inside.keys().filter(is_gone).cloned().collect();
-        let is_stray = |place: &Place| matches!(place, Place::Room(room) if is_gone(&room));
+        self.return_strays();
+        for room in occupied {
+            self.evacuate(&room);
+        }
+    }
+
+    /// Moves things out of rooms that no longer exist.
+    pub(super) fn return_strays(&mut self) {
+        let is_stray =
+            |place: &Place| matches!(place, Place::Room(room) if !self.rooms.contains_key(room));
         let strays = self.things.iter().filter(|(_, it)| is_stray(&it.place));
         for id in strays.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             let room = self.world.thing(&id).and_then(|it| it.room.as_ref());
             self.put(&id, Place::Room(room.unwrap_or(&self.world.start).clone()));
-        }
-        for room in occupied {
-            self.evacuate(&room);
         }
     }
 

@@ -499,3 +499,24 @@ fn a_report_notifies_a_moderator_in_any_region_once() {
         assert_eq!(seen, ["Bob reports: noise"]);
     }
 }
+
+#[test]
+fn a_thing_dropped_in_a_room_that_another_region_has_removed_returns() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    sign_up(&mut stage, "ann");
+    sign_up(&mut stage, "bob");
+    sign_in(&mut stage, "bob", 1);
+    expect(&mut stage, "ann", "dig north to Cave", "Done:");
+    play(&mut stage, "bob", "west;west;get paint;home");
+    stage.direct("the regions are cut off");
+    stage.pass(60 * SECOND);
+    play(&mut stage, "ann", "undo");
+    expect(&mut stage, "bob", "north;drop paint", "You drop");
+    stage.heal();
+    stage.pass(10 * SECOND);
+    for region in &stage.regions {
+        let things = region.game.things_by_place();
+        let (_, place) = things.iter().find(|(id, _)| *id == "paint").unwrap();
+        assert!(place.contains("fence"), "{place}");
+    }
+}
