@@ -38,6 +38,9 @@ pub(super) struct Errand {
     /// The size of the problem whose solutions [`Kind::Solve`] counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem_steps: Option<u64>,
+    /// The level that names that problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    level: Option<String>,
     missed: VecDeque<String>,
     last_from: Option<String>,
     /// Lines that were typed ahead.
@@ -62,10 +65,12 @@ impl Game {
         for (who, person) in &mut self.people {
             if person.is_here(&self.region) {
                 let (work, rules) = (person.work.map(|work| work.kind), &self.world.rules);
-                let steps = rules.levels[rules.rank(&person.character.level)].steps;
+                let level = &rules.levels[rules.rank(&person.character.level)];
+                let level = matches!(work, Some(Kind::Solve(_))).then_some(level);
                 let errand = Errand {
                     work,
-                    problem_steps: steps.filter(|_| matches!(work, Some(Kind::Solve(_)))),
+                    problem_steps: level.and_then(|it| it.steps),
+                    level: level.map(|it| it.name.clone()),
                     missed: core::mem::take(&mut person.missed),
                     last_from: person.last_from.take(),
                     ..Errand::default()
@@ -146,9 +151,10 @@ impl Game {
             person.typed = errand.typed;
             person.resumes_dialog = errand.resumes_dialog;
             let work = errand.work.filter(|_| person.is_here(&self.region));
-            let steps = errand.problem_steps;
-            let is_resized = steps.is_some() && steps != self.level_of(&who).steps;
-            match work.map(|kind| if is_resized { Kind::Read } else { kind }) {
+            let (steps, level) = (errand.problem_steps, self.level_of(&who));
+            let is_changed = (steps.is_some() && steps != level.steps)
+                || errand.level.is_some_and(|name| name != level.name);
+            match work.map(|kind| if is_changed { Kind::Read } else { kind }) {
                 Some(Kind::Fight(_)) => {
                     if let Some(at) = self.saved_fight_in(&self.room_of(&who)) {
                         self.begin_work(&who, Kind::Fight(at));

@@ -330,6 +330,22 @@ fn a_problem_that_is_resized_during_a_solve_promotes_nobody_early() {
 }
 
 #[test]
+fn a_level_that_is_renamed_during_a_solve_is_solved_once() {
+    let world = |name: &str| {
+        let levels = format!("[{{ name = '{name}', steps = 12 }}, {{ name = 'B' }}]");
+        let goods = "[{ id = 'pen', price = 1, power = 1 }]";
+        format!("{INN}[rules]\nburn_percent = 0\nlevel = {levels}\ngood = {goods}")
+    };
+    let mut stage = ann_in(&world("A"));
+    stage.problems.insert("A".to_owned(), 24);
+    play(&mut stage, "ann", "solve");
+    stage.world = World::parse(&world("First")).unwrap();
+    stage.hand_over(0, true);
+    stage.pass(Duration::from_secs(600));
+    assert_eq!(stage.problems["First"], 12);
+}
+
+#[test]
 fn contests_of_the_same_name_keep_their_own_schedules_across_a_restart() {
     let contest = |every: u64| {
         let fields = "name = 'Race'\ntext = ''\nroom = 'hall'\nkind = 'race'\ncoins = 1";
