@@ -581,6 +581,11 @@ impl Game {
         self.people.get(who).map(|person| &person.character)
     }
 
+    fn ignores(&self, who: &str, other: &str) -> bool {
+        self.character(who)
+            .is_some_and(|it| it.ignored.contains(other))
+    }
+
     fn character_mut(&mut self, who: &str) -> Option<&mut Character> {
         self.people.get_mut(who).map(|person| &mut person.character)
     }

@@ -168,7 +168,7 @@ impl Game {
         let shown = person(&self.name_of(&other));
         if other == who {
             self.tell(who, "You have it already.");
-        } else if self.can_carry(&other, 1) {
+        } else if self.can_carry(&other, 1) && !self.ignores(&other, who) {
             self.put(&id, Place::Person(other));
             self.tell(who, format!("You give {name} to {shown}."));
             self.act(who, &format!("gives {name} to {shown}."));

@@ -68,6 +68,11 @@ impl Game {
             exit(&format!("accept {}", self.handle(who))),
             exit(&format!("decline {}", self.handle(who)))
         );
+        // As with `tell`, the seller does not learn of being ignored.
+        if self.ignores(&buyer, who) {
+            self.offers.remove(&(who.to_owned(), buyer));
+            return;
+        }
         self.tell(&buyer, text);
         let before = self.offers.get(&(who.to_owned(), buyer.clone()));
         let offer = Offer {

@@ -520,3 +520,16 @@ fn a_thing_dropped_in_a_room_that_another_region_has_removed_returns() {
         assert!(place.contains("fence"), "{place}");
     }
 }
+
+#[test]
+fn an_ignored_player_can_neither_offer_nor_give() {
+    let mut stage = Stage::new(&["eu"]);
+    sign_up(&mut stage, "ann");
+    sign_up(&mut stage, "bob");
+    play(&mut stage, "ann", "west;west;get paint;home");
+    play(&mut stage, "bob", "ignore ann");
+    let offer = |stage: &mut Stage| expect(stage, "ann", "offer paint to bob for 1", "You offer");
+    assert_eq!(stage.sees("bob", offer), [""; 0]);
+    play(&mut stage, "ann", "give paint to bob");
+    assert!(!play(&mut stage, "bob", "accept;i").contains("paint"));
+}
