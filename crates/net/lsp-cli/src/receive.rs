@@ -141,7 +141,7 @@ impl Printed {
                 return Ok(());
             }
         };
-        if !self.clients.contains_key(&id) && serde_json::from_slice::<Header>(&message).is_ok() {
+        if !self.clients.contains_key(&id) && Header::parse(&message).is_some() {
             note!("{id}: refused a file; pass `--into FILE` to accept one");
             return refuse(
                 server,
@@ -263,8 +263,7 @@ async fn receive_file(
 }
 
 fn header(first: &Bytes) -> Result<Header> {
-    let header: Header =
-        serde_json::from_slice(first).context("the peer is not `kontiki lsp send` with a file")?;
+    let header = Header::parse(first).context("the peer is not `kontiki lsp send` with a file")?;
     ensure!(
         header.kontiki_file == 1,
         "unsupported file transfer version {}: expected 1",

@@ -51,6 +51,14 @@ pub(super) struct Header {
     pub(super) bytes: u64,
 }
 
+impl Header {
+    pub(super) fn parse(message: &[u8]) -> Option<Self> {
+        // Serde would also accept an array, such as the line `[1,2]`.
+        let object = Some(message).filter(|it| it.starts_with(b"{"))?;
+        serde_json::from_slice(object).ok()
+    }
+}
+
 /// The receiver's reply to a file transfer.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -312,6 +320,13 @@ mod tests {
         let address = server.local_addr();
         tokio::spawn(async move { echo(&server, true, &mut Echoed::default()).await });
         Client::connect(address, config).await.unwrap()
+    }
+
+    #[test]
+    fn a_line_with_two_numbers_is_not_a_header() {
+        let header = Header::parse(br#"{"kontiki_file":1,"bytes":7}"#);
+        assert_eq!(header.map(|it| it.bytes), Some(7));
+        assert_eq!(Header::parse(b"[1,0]"), None);
     }
 
     #[test]
