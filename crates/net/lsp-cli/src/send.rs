@@ -30,8 +30,8 @@ const REDRAWS_PER_SECOND: u8 = 10;
 
 /// Send a file to `kontiki lsp recv --into`, or each line of standard input as a message.
 ///
-/// With a file, exits once the receiver has stored it. Ctrl-C delivers the lines read so far and
-/// exits; it aborts a file transfer with exit code 1.
+/// With a file, exits once the receiver has stored it. Ctrl-C delivers the queued lines, prints
+/// their number and exits; it aborts a file transfer with exit code 1.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SendArgs {
     #[command(flatten)]
@@ -238,11 +238,13 @@ async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
     let interrupted = ended.is_none();
     // Also after a bad line: those before it are still queued.
     let delivery = ending::close(client, signals).await;
-    ended.transpose().with_context(|| {
-        format!(
-            "sent {}, the last of which may not have arrived",
+    // A connection that was lost before the close no longer counts its unacknowledged messages.
+    ended.transpose().with_context(|| match &delivery {
+        Ok(whole @ Delivery::Whole) => format!("sent {}; {whole}", counted(sent)),
+        _ => format!(
+            "queued {}, any of which may not have arrived",
             counted(sent)
-        )
+        ),
     })?;
     let delivery = delivery?;
     if interrupted || delivery != Delivery::Whole {
