@@ -58,6 +58,8 @@ fn destination(path: &Path) -> Result<PathBuf> {
     match path.metadata() {
         Ok(found) => ensure!(found.is_file(), "{}: it is not a regular file", unusable()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let is_directory = path.as_os_str().as_encoded_bytes().ends_with(b"/");
+            ensure!(!is_directory, "{}: it names a directory", unusable());
             directory_of(path).metadata().with_context(unusable)?;
         }
         Err(error) => return Err(error).with_context(unusable),
@@ -172,9 +174,9 @@ struct Arriving {
 
 /// Receives one file into a temporary file beside `path`, and renames it when it is complete.
 async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<ExitCode> {
-    // A fixed name could be another receiver's, or the user's.
+    // A fixed name could be another receiver's, and one derived from `path` too long.
     let suffix = hex::encode(cli_base::secret::random::<4>()?);
-    let temporary = path.with_added_extension(format!("part-{suffix}"));
+    let temporary = path.with_file_name(format!("kontiki.part-{suffix}"));
     let mut arriving = None;
     let stored = tokio::select! {
         stored = receive_file(server, &temporary, path, &mut arriving) => Some(stored),
@@ -350,6 +352,7 @@ mod tests {
         for path in [
             directory.into(),
             directory.join("no/new"),
+            directory.join("new/"),
             "/dev/zero".into(),
         ] {
             assert!(destination(&path).is_err(), "{}", path.display());
