@@ -39,6 +39,9 @@ pub(crate) struct BenchArgs {
     /// The echo server's address, also as --endpoint; without it, one is started in this process
     #[arg(value_name = "ADDRESS")]
     server: Option<String>,
+    /// Pin the server's public key; implies version 2
+    #[arg(long, value_parser = super::public_key, value_name = "HEX", requires = "server")]
+    server_key: Option<lsp::PublicKey>,
     /// Message size in bytes
     #[arg(long, default_value_t = 64, value_name = "N")]
     bytes: usize,
@@ -109,7 +112,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
     };
     let target = ServerArgs {
         server: address,
-        server_key: None,
+        server_key: args.server_key,
     };
     let client = tokio::select! {
         client = target.connect(config) => client?,
