@@ -297,7 +297,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "mapreduce-data",
-        uses: "bytes crc32c flate2 foldhash glob hashbrown \
+        uses: "bytes crc32c flate2 foldhash glob half hashbrown \
             hex io-formats lz4_flex memchr object_store parquet regex regex-syntax rustix \
             serde serde_json stdx thiserror tokio tokio-stream unicode-normalization \
             xxhash-rust zstd",

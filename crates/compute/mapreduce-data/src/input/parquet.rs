@@ -28,6 +28,7 @@ mod json;
 pub(super) mod lists;
 mod numbers;
 mod pages;
+mod stored;
 mod subdivide;
 mod time;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use parquet::basic::{Compression, GzipLevel, ZstdLevel};
 use parquet::data_type::{
-    ByteArray, ByteArrayType, DoubleType, FloatType, Int32Type, Int64Type, Int96, Int96Type,
+    ByteArray, ByteArrayType, DoubleType, FixedLenByteArrayType, FloatType, Int32Type, Int64Type,
+    Int96, Int96Type,
 };
 use parquet::file::metadata::{ParquetMetaDataReader, ParquetMetaDataWriter};
 use parquet::file::properties::WriterProperties;
@@ -162,6 +163,44 @@ fn numbers_are_read_by_row_groups_without_text() {
     .unwrap();
     assert_eq!(rows, 5, "it stops when told");
     assert!(NumberTable::read(&path, len, 2, |_| true).is_err());
+}
+
+#[test]
+fn decimals_in_bytes_and_half_floats_are_numbers_also_in_lists() {
+    let world = World::new();
+    let path = world.write("bytes.parquet", "");
+    let schema = "message m {
+        required fixed_len_byte_array(4) price (DECIMAL(9,2));
+        required fixed_len_byte_array(2) half (FLOAT16);
+        repeated fixed_len_byte_array(2) list (FLOAT16);
+    }";
+    let schema = Arc::new(parse_message_type(schema).unwrap());
+    let file = File::create(&path).unwrap();
+    let mut writer = SerializedFileWriter::new(file, schema, Arc::default()).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    let prices = [123_456_i32, -250].map(|it| it.to_be_bytes().to_vec());
+    let halves = [0x3e00_u16, 0xc000].map(|it| it.to_le_bytes().to_vec());
+    for (values, is_list) in [(prices, false), (halves.clone(), false), (halves, true)] {
+        let values = values.map(|it| ByteArray::from(it).into());
+        let levels = |levels: &'static [i16]| is_list.then_some(levels);
+        let mut column = group.next_column().unwrap().unwrap();
+        let typed = column.typed::<FixedLenByteArrayType>();
+        typed
+            .write_batch(&values, levels(&[1, 1]), levels(&[0, 0]))
+            .unwrap();
+        column.close().unwrap();
+    }
+    group.close().unwrap();
+    writer.close().unwrap();
+    let (len, mut found) = (std::fs::metadata(&path).unwrap().len(), Vec::new());
+    Table::read(&path, len, 0, &[0, 1], |row| {
+        found.extend_from_slice(row);
+        true
+    })
+    .unwrap();
+    assert_eq!(found, [1_234.56, 1.5, -2.5, -2.0]);
+    let lists = Table::list_columns(&path, len).unwrap();
+    assert_eq!(lists, [(2, "list".to_owned(), 1)]);
 }
 
 #[test]

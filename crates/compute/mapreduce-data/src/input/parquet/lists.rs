@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io;
 
-use parquet::basic::{ConvertedType, Type as Physical};
+use parquet::basic::Type as Physical;
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::data_type::DataType;
 use parquet::errors::ParquetError;
@@ -12,6 +12,8 @@ use parquet::record::Field;
 use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type};
 
 use crate::input::numbers::VisitTexts;
+use crate::input::parquet::numbers::no_numbers;
+use crate::input::parquet::stored::Stored;
 use crate::input::parquet::{Chunks, TableFile, guarded, json};
 use crate::table::json_cell;
 
@@ -43,19 +45,14 @@ pub(crate) fn list_columns(chunks: Chunks) -> io::Result<Vec<(usize, String, usi
 fn is_number_list(schema: &SchemaDescriptor, leaf: usize) -> bool {
     let (column, root) = (schema.column(leaf), schema.get_column_root_idx(leaf));
     let leaves = (0..schema.num_columns()).filter(|&at| schema.get_column_root_idx(at) == root);
-    let is_number = matches!(
-        column.physical_type(),
-        Physical::FLOAT | Physical::DOUBLE | Physical::INT32 | Physical::INT64
-    ) && !matches!(
-        column.converted_type(),
-        ConvertedType::DECIMAL | ConvertedType::UINT_32 | ConvertedType::UINT_64
-    );
+    let is_number = column.physical_type() != Physical::BOOLEAN && Stored::of(&column).is_some();
     column.max_rep_level() == 1 && is_number && leaves.count() == 1
 }
 
 /// The lists of one column in one row group.
 pub(crate) struct Lists {
     reader: ColumnReader,
+    stored: Stored,
     levels: Levels,
 }
 
@@ -88,10 +85,13 @@ impl Lists {
 
     fn new(file: &TableFile, group: usize, leaf: usize) -> Result<Self, ParquetError> {
         let group = file.get_row_group(group)?;
+        let reader = group.get_column_reader(leaf)?;
+        let column = group.metadata().schema_descr().column(leaf);
         Ok(Self {
-            reader: group.get_column_reader(leaf)?,
+            reader,
+            stored: Stored::of(&column).ok_or_else(no_numbers)?,
             levels: Levels {
-                column: group.metadata().schema_descr().column(leaf),
+                column,
                 definitions: Vec::new(),
                 repetitions: Vec::new(),
             },
@@ -100,16 +100,25 @@ impl Lists {
 
     /// Returns false at the end of the row group.
     fn read(&mut self, values: &mut Vec<f64>) -> Result<bool, ParquetError> {
-        let levels = &mut self.levels;
+        let (levels, stored) = (&mut self.levels, self.stored);
         match &mut self.reader {
             ColumnReader::FloatColumnReader(reader) => levels.read(reader, values, f64::from),
             ColumnReader::DoubleColumnReader(reader) => levels.read(reader, values, |value| value),
-            ColumnReader::Int32ColumnReader(reader) => levels.read(reader, values, f64::from),
-            #[expect(clippy::cast_precision_loss, reason = "points are floats in the end")]
-            ColumnReader::Int64ColumnReader(reader) => {
-                levels.read(reader, values, |value| value as f64)
+            ColumnReader::Int32ColumnReader(reader) => {
+                levels.read(reader, values, |it| stored.int32(it))
             }
-            _ => Err(ParquetError::General("a list holds no numbers".to_owned())),
+            ColumnReader::Int64ColumnReader(reader) => {
+                levels.read(reader, values, |it| stored.int64(it))
+            }
+            ColumnReader::ByteArrayColumnReader(reader) => {
+                levels.read(reader, values, |it| stored.bytes(it.data()))
+            }
+            ColumnReader::FixedLenByteArrayColumnReader(reader) => {
+                levels.read(reader, values, |it| stored.bytes(it.data()))
+            }
+            ColumnReader::BoolColumnReader(_) | ColumnReader::Int96ColumnReader(_) => {
+                Err(no_numbers())
+            }
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use parquet::basic::{ConvertedType, Type as Physical};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::data_type::DataType;
 use parquet::errors::ParquetError;
@@ -14,18 +13,11 @@ use serde_json::Value;
 use crate::error::InputError;
 use crate::input::numbers::{NumberGroup, Table, TableColumn};
 use crate::input::parquet::chunks::Chunks;
+use crate::input::parquet::stored::Stored;
 use crate::input::parquet::{TableFile, guarded};
 
 /// Rows that are read at once.
 const BATCH_ROWS: usize = 1024;
-/// The supported physical types.
-const NUMBERS: [Physical; 5] = [
-    Physical::BOOLEAN,
-    Physical::INT32,
-    Physical::INT64,
-    Physical::FLOAT,
-    Physical::DOUBLE,
-];
 
 pub(crate) fn inspect(location: &str, chunks: Chunks) -> Result<Table, InputError> {
     let table = guarded(|| {
@@ -59,7 +51,9 @@ fn objection(column: &ColumnDescriptor) -> Option<String> {
     if column.path().parts().len() > 1 || column.max_rep_level() > 0 {
         return Some("is nested: a coordinate needs a column of its own".to_owned());
     }
-    (!NUMBERS.contains(&kind)).then(|| format!("({kind}) is not numeric"))
+    Stored::of(column)
+        .is_none()
+        .then(|| format!("({kind}) is not numeric"))
 }
 
 /// The columns that pandas wrote for its index.
@@ -121,42 +115,12 @@ fn open(group: &dyn RowGroupReader, columns: &[usize]) -> Result<Vec<Column>, Pa
         Ok(Column {
             reader: group.get_column_reader(at)?,
             optional: column.max_def_level() > 0,
-            stored: Stored::of(&column),
+            stored: Stored::of(&column).ok_or_else(no_numbers)?,
             present: Vec::new(),
             values: Vec::new(),
         })
     };
     columns.iter().map(open).collect()
-}
-
-/// The interpretation of a column's integers.
-#[derive(Clone, Copy, Debug)]
-enum Stored {
-    Signed,
-    Unsigned,
-    /// Unscaled decimals, to be divided by this.
-    Decimal(f64),
-}
-
-impl Stored {
-    fn of(column: &ColumnDescriptor) -> Self {
-        match column.converted_type() {
-            ConvertedType::DECIMAL => Self::Decimal(10_f64.powi(column.type_scale())),
-            ConvertedType::UINT_8
-            | ConvertedType::UINT_16
-            | ConvertedType::UINT_32
-            | ConvertedType::UINT_64 => Self::Unsigned,
-            _ => Self::Signed,
-        }
-    }
-
-    fn number(self, signed: f64, unsigned: f64) -> f64 {
-        match self {
-            Self::Signed => signed,
-            Self::Unsigned => unsigned,
-            Self::Decimal(by) => signed / by,
-        }
-    }
 }
 
 struct Column {
@@ -171,7 +135,6 @@ struct Column {
 
 impl Column {
     /// Reads the next `count` values.
-    #[expect(clippy::cast_precision_loss, reason = "points are floats in the end")]
     fn fill(&mut self, count: usize) -> Result<(), ParquetError> {
         self.values.clear();
         self.present.clear();
@@ -182,19 +145,27 @@ impl Column {
             ColumnReader::BoolColumnReader(r) => {
                 read(r, count, levels, values, |v| f64::from(u8::from(v)))
             }
-            ColumnReader::Int32ColumnReader(r) => read(r, count, levels, values, |v| {
-                stored.number(f64::from(v), f64::from(v.cast_unsigned()))
-            }),
-            ColumnReader::Int64ColumnReader(r) => read(r, count, levels, values, |v| {
-                stored.number(v as f64, v.cast_unsigned() as f64)
-            }),
+            ColumnReader::Int32ColumnReader(r) => {
+                read(r, count, levels, values, |v| stored.int32(v))
+            }
+            ColumnReader::Int64ColumnReader(r) => {
+                read(r, count, levels, values, |v| stored.int64(v))
+            }
             ColumnReader::FloatColumnReader(r) => read(r, count, levels, values, f64::from),
             ColumnReader::DoubleColumnReader(r) => read(r, count, levels, values, |v| v),
-            _ => Err(ParquetError::General(
-                "a column holds no numbers".to_owned(),
-            )),
+            ColumnReader::ByteArrayColumnReader(r) => {
+                read(r, count, levels, values, |v| stored.bytes(v.data()))
+            }
+            ColumnReader::FixedLenByteArrayColumnReader(r) => {
+                read(r, count, levels, values, |v| stored.bytes(v.data()))
+            }
+            ColumnReader::Int96ColumnReader(_) => Err(no_numbers()),
         }
     }
+}
+
+pub(super) fn no_numbers() -> ParquetError {
+    ParquetError::General("a column holds no numbers".to_owned())
 }
 
 /// Non-null values are stored densely; the definition levels give the positions of the nulls.
