@@ -22,6 +22,7 @@ mod spool;
 pub(crate) mod table;
 pub(crate) mod text;
 pub(crate) mod transform;
+mod version;
 
 pub use cells::Decimal;
 pub use columns::{Header, Reading};

@@ -6,6 +6,7 @@ use tempfile::TempDir;
 
 use crate::input::columns::Columns;
 use crate::input::transform::{Statistics, Transform, Weighting};
+use crate::input::version::Version;
 use crate::input::{
     Distance, Facts, Format, Header, InputError, Missing, Preprocessing, Reading, Scaling, Segment,
     VisitIds, cells, inspect, parquet, read_segment, share, spool, table, text,
@@ -26,6 +27,8 @@ pub struct Dataset {
     /// For each of `files`, the indexes of the id columns.
     id_places: Vec<Vec<usize>>,
     id_names: Vec<String>,
+    /// The local files, from which the ids are read again.
+    versions: Vec<Version>,
     transform: Transform,
     names: Vec<String>,
     notes: Vec<Note>,
@@ -211,7 +214,7 @@ impl Dataset {
                 Format::Npy(_) => unreachable!("a dataset with a .npy file has no ids"),
             }
         }
-        Ok(())
+        self.versions.iter().try_for_each(Version::check)
     }
 
     /// Finds the files and their columns.
@@ -229,7 +232,10 @@ impl Dataset {
             ..reading.clone()
         };
         let (locations, copies) = spool::spool(inputs)?;
+        let mut files = mapreduce_data::find_inputs(&locations)?;
+        let versions = files.iter().filter_map(|it| Version::of(&it.location));
         let mut dataset = Self {
+            versions: versions.collect(),
             files: Vec::new(),
             id_places: Vec::new(),
             id_names: Vec::new(),
@@ -239,7 +245,6 @@ impl Dataset {
             scale_hint: None,
             copies: copies.into(),
         };
-        let mut files = mapreduce_data::find_inputs(&locations)?;
         if let Some((segments, facts)) = table::inspect(&locations, &files, &reading)? {
             dataset.add(&inputs.join(", "), segments, facts, (ids, weight))?;
             files.clear();

@@ -132,6 +132,24 @@ fn ids_are_listed_beside_their_clusters() {
     assert!(!world.path("out/assignments-by-id.csv").exists());
 }
 
+#[test]
+fn ids_are_refused_from_a_replaced_file_but_not_from_one_that_has_grown() {
+    let mut world = World::new(Missing::Refuse);
+    world.preprocessing.id_columns = words("id");
+    let input = world.write("in.csv", "id,x\na,1\nb,9\n");
+    let (dataset, by_id) = (world.dataset(&input).unwrap(), world.path("ids.csv"));
+    world.write("in.csv", "id,x\na,1\nb,9\nc,5\n");
+    kmeans::output::write_by_id(&dataset, &[0, 1], &by_id).unwrap();
+
+    let sorted = world.write("sorted.csv", "id,x\nb,9\na,1\n");
+    let file = fs::File::open(&sorted).unwrap();
+    file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    fs::rename(sorted, &input).unwrap();
+    let written = kmeans::output::write_by_id(&dataset, &[0, 1], &by_id);
+    fails(written, "changed during the job");
+    assert_eq!(fs::read_to_string(by_id).unwrap(), "id,cluster\na,0\nb,1\n");
+}
+
 const PEOPLE: &str = "height,weight\n150,50\n190,100\n152,52\n192,102\n";
 
 #[test]
