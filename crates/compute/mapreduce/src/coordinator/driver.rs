@@ -489,7 +489,31 @@ impl Driver {
         }
         self.enter(summary, spec.input_bytes());
         self.queue.push_back(spec.id.clone());
+        if spec.request.overwrite {
+            self.kill_superseded(&spec).await;
+        }
         Ok(spec.id)
+    }
+
+    /// Ends the unfinished jobs whose output this one has claimed: they can no longer publish.
+    async fn kill_superseded(&mut self, spec: &JobSpec) {
+        let is_superseded = |id: &&String| {
+            self.jobs.get(*id).is_some_and(|job| {
+                **id != spec.id && job.borrow().summary.output == spec.request.output
+            })
+        };
+        let unfinished = self.running.keys().chain(&self.queue);
+        let superseded: Vec<String> = unfinished.filter(is_superseded).cloned().collect();
+        // Jobs are planned concurrently, so the last to be accepted may have lost the claim.
+        if superseded.is_empty() || timeout(limits::LAST_WORDS, has_claim(spec)).await != Ok(true) {
+            return;
+        }
+        for id in superseded {
+            let reason = format!("job {} took over its output with --overwrite", spec.id);
+            if let Err(error) = self.kill(&id, reason).await {
+                tracing::warn!(%error, "cannot kill the superseded job {id}");
+            }
+        }
     }
 
     async fn kill(&mut self, id: &str, reason: String) -> Result<(), Error> {
@@ -610,6 +634,14 @@ fn persist_hint(splits: usize) -> String {
         return space.to_owned();
     }
     format!("make fewer splits with a larger --split-size, or {space}")
+}
+
+/// Whether a job is known to hold the claim on its output.
+async fn has_claim(spec: &JobSpec) -> bool {
+    let output = spec.request.output.clone();
+    let read = move || publish::claimant(&*storage::open(&output)?);
+    let claimant = tokio::task::spawn_blocking(read).await;
+    matches!(claimant, Ok(Ok(Some(claimant))) if claimant == spec.id)
 }
 
 /// Releases a job's claim on an output that it will not publish.

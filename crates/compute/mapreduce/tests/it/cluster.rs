@@ -99,3 +99,20 @@ fn a_client_waits_longer_for_a_lost_coordinator_than_for_the_first_connection() 
     watcher.join().unwrap().unwrap();
     assert_eq!(lab.lines(), lab.expected_words());
 }
+
+#[test]
+fn a_job_whose_output_is_taken_over_ends_and_names_the_other() {
+    let lab = Lab::new(1);
+    let cluster = Cluster::new(&lab);
+    let first = cluster.submit(&[]);
+    let second = cluster.submit(&["--overwrite"]);
+    eventually("the first job has ended", || {
+        let mut command = lab.program();
+        command.args(["status", &first, "--coordinator", &cluster.address]);
+        let said = command.output().unwrap().stdout;
+        String::from_utf8_lossy(&said).contains(&format!("job {second} took over its output"))
+    });
+    let _worker = cluster.worker();
+    cluster.wait(&second);
+    assert_eq!(lab.lines(), lab.expected_words());
+}
