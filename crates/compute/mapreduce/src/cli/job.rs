@@ -83,7 +83,7 @@ pub(crate) struct Step {
 /// How failures are handled.
 #[derive(Args, Clone, Debug)]
 struct LimitArgs {
-    /// Skip up to N records on which the job's code fails twice
+    /// Skip up to N records that cannot be decoded, or on which a built-in or Rust job fails twice
     #[arg(long, default_value_t = 0, value_name = "N")]
     skip_bad_records: u32,
     /// Fail the job after N errors of its code in one task
@@ -107,7 +107,7 @@ struct LimitArgs {
     /// Fail the job after this long without any worker [default: 60s, or 1h with --on]
     #[arg(long, value_name = "DURATION", value_parser = stdx::duration::seconds)]
     no_worker_timeout: Option<f64>,
-    /// Fail the job if it runs longer than this
+    /// Fail the job if it runs longer than this; a restart of the coordinator resets the time
     #[arg(long, value_name = "DURATION", value_parser = stdx::duration::seconds)]
     deadline: Option<f64>,
 }
