@@ -210,7 +210,7 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     run("RPUSH a2 listed");
     run("SADD a3 member");
     run("ACL SETUSER root on >r allkeys +@all");
-    run("ACL SETUSER ann on >secret ~a* +@read -sscan");
+    run("ACL SETUSER ann on >secret ~a* +@read -sscan +select|3");
     run("ACL SETUSER default >other");
     wait_until("a password is required", || {
         get(port + 6, "/console/key?name=6231", LOCAL).starts_with("HTTP/1.1 401")
@@ -224,6 +224,7 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     answers("key?name=6132", ANN, "200", "\"listed\"");
     answers("key?name=6133", ANN, "403", "'sscan'");
     answers("keys?prefix=a&database=1", ANN, "403", "'select'");
+    answers("keys?prefix=a&database=3", ANN, "200", "keys");
     answers("slow", ANN, "403", "'slowlog|get'");
     answers("clients", ANN, "403", "'client|list'");
     answers("log", ANN, "403", "'kontiki.admin'");

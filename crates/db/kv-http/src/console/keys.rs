@@ -2,7 +2,6 @@
 //!
 //! A key travels as `{text, id}`. The reply's `cursor` continues the listing, and is null at its end.
 
-use accounts::commands::Access as KeyAccess;
 use kv_core::database::{self, DATABASES, qualify_pattern, split};
 use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::{Batch, Command, ListQuery, Reply};
@@ -54,9 +53,11 @@ pub(super) fn selected_database(access: &Access<'_>, request: &Request) -> Resul
     if matches!(text.as_str(), "" | "0") {
         return Ok(0);
     }
-    access.check(|bounds| bounds.allow("select", &[], KeyAccess::NONE))?;
     let number = text.parse().ok().filter(|it| *it < DATABASES);
-    number.ok_or_else(|| Refusal::bad_request("a database is a number from 0 to 15"))
+    let number =
+        number.ok_or_else(|| Refusal::bad_request("a database is a number from 0 to 15"))?;
+    access.check(|bounds| bounds.allow_database(number))?;
+    Ok(number)
 }
 
 /// Lists database 0, skipping the range that each other database occupies among its keys.

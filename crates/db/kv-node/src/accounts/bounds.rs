@@ -73,6 +73,25 @@ impl Bounds<'_> {
         keys: &[&[u8]],
         access: Access,
     ) -> Result<(), Forbidden> {
+        self.allow_call((command, None), keys, access)
+    }
+
+    /// Checks that a database may be selected, also under rules such as `+select|3`.
+    ///
+    /// # Errors
+    ///
+    /// If the user may not select it.
+    pub fn allow_database(&self, database: u8) -> Result<(), Forbidden> {
+        let number = database.to_string();
+        self.allow_call(("select", Some(number.as_bytes())), &[], Access::NONE)
+    }
+
+    fn allow_call(
+        &self,
+        (command, first_argument): (&'static str, Option<&[u8]>),
+        keys: &[&[u8]],
+        access: Access,
+    ) -> Result<(), Forbidden> {
         if self.known.is_unrestricted() {
             return Ok(());
         }
@@ -80,7 +99,7 @@ impl Bounds<'_> {
         let found = self.catalogue.find(command.as_bytes()).flatten();
         let asked = Asked {
             command: found.ok_or_else(|| self.forbid(command, Denied::Command))?,
-            first_argument: None,
+            first_argument,
             keys: &keys,
         };
         let checked = self.known.user.check(&asked);
