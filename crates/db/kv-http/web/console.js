@@ -152,8 +152,10 @@ async function showValue(title, parameters) {
     box.scrollTop = 0;
   }
   box.firstChild.append(...(value.rows?.map((cells) => row(cells.map((it) => styled("text", it)))) ?? [value.text ?? ""]));
-  more.hidden = value.cursor == null;
-  more.onclick = () => showValue(title, { ...parameters, cursor: value.cursor });
+  // A page that has failed can be requested again.
+  const { cursor } = value.error ? parameters : value;
+  more.hidden = cursor == null;
+  more.onclick = () => showValue(title, { ...parameters, cursor });
   if (!parameters.cursor) byId("key").scrollIntoView({ block: "nearest" });
 }
 
@@ -183,8 +185,9 @@ async function listKeys(parameters) {
   const note = `Keys listed: ${count(list.children.length)}${page.cursor == null ? "" : " so far"}`;
   const isPattern = !page.error && !list.children.length && /[*?[]/.test(parameters.prefix);
   show("key-note", page.error ? styled("bad", page.error.message) : note, isPattern ? ". Enter a prefix, not a pattern." : "");
-  more.hidden = page.cursor == null;
-  more.onclick = () => listKeys({ ...parameters, cursor: page.cursor });
+  const { cursor } = page.error ? parameters : page;
+  more.hidden = cursor == null;
+  more.onclick = () => listKeys({ ...parameters, cursor });
 }
 
 const search = byId("search");

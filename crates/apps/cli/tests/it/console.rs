@@ -321,6 +321,10 @@ fn pages_cover_each_database_and_each_type_exactly_once() {
             assert!(names().all(|name| texts.contains(&*format!("{name}/{database}"))));
         }
 
+        // The last key of the first page is too long for a URL.
+        send(&mut redis, &format!("SET|*098{}|v", "x".repeat(40_000)));
+        assert_eq!(items("keys?prefix=*", "keys").len(), COUNT + 1);
+
         send(&mut redis, "SELECT|3");
         let mut stream = redis::pipe();
         for (at, name) in (1..).zip(names()) {

@@ -13,6 +13,8 @@ use super::text::{id_of, key_of, shown, unescape};
 use crate::access::Access;
 
 const PAGE_KEYS: usize = 100;
+/// A page avoids ending with a longer key, because its cursor might not fit in a URL.
+const CURSOR_BYTES_MAX: usize = 2 << 10;
 
 /// The keys that the first and the largest step of a scan examine, and the steps of one request.
 const STEP_MIN: u64 = 128;
@@ -68,9 +70,10 @@ async fn list_in_order(handle: &Handle, prefix: &[u8], cursor: &str) -> Result<K
     };
     let mut keys: Vec<Vec<u8>> = Vec::new();
     loop {
+        let wanted = PAGE_KEYS.saturating_sub(keys.len()).max(1);
         let query = ListQuery {
             keys_only: true,
-            ..ListQuery::new(prefix, after.as_deref(), PAGE_KEYS - keys.len())
+            ..ListQuery::new(prefix, after.as_deref(), wanted)
         };
         let Reply::Listing(page) = read(handle, &Command::List(query)).await? else {
             return Err(unexpected());
@@ -81,6 +84,9 @@ async fn list_in_order(handle: &Handle, prefix: &[u8], cursor: &str) -> Result<K
             return Ok((keys, None));
         };
         match split(&last.key).0 {
+            0 if last.key.len() > CURSOR_BYTES_MAX && keys.len() < 2 * PAGE_KEYS => {
+                after = Some(last.key.to_vec());
+            }
             0 => return Ok((keys, Some(id_of(&last.key)))),
             // The character after the brace that opens every hash tag.
             other => after = Some([&database::prefix(other)[..], b"|"].concat()),
