@@ -244,7 +244,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-http",
         uses: "accounts kv-core kv-node listen \
-            metrics-exporter-prometheus monitor serde_json stdx thiserror tokio",
+            metrics-exporter-prometheus monitor resp serde_json stdx thiserror tokio",
         tests_use: "",
     },
     Layer {

@@ -209,7 +209,7 @@ impl Tree {
                 }
             }
             Token::Integer(number) => number.to_string(),
-            Token::Double(number) => number.to_string(),
+            Token::Double(number) => resp::format_f64(number),
             Token::Decimal(text) | Token::Simple(text) => text.to_owned(),
             Token::Nil | Token::NilArray => String::new(),
         }))
