@@ -169,17 +169,19 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
             .collect()
     };
     let (held, wanted) = (configuration.held_ranges(), configuration.wanted_ranges());
+    let (monitor, live) = (handle.monitor(), handle.monitor().live_nodes());
+    let leader_of = |group| monitor.leader_of(group).filter(|it| live.contains(it));
     let groups = configuration.groups.iter().map(|(id, group)| pb::Group {
         id: id.get(),
         nodes: group.nodes.iter().map(|node| node.get()).collect(),
         takes_part: group.takes_part,
         slots: ranges(held.get(id)),
         wanted: ranges(wanted.get(id)),
-        leader: handle.monitor().leader_of(*id).map_or(0, NodeId::get),
+        leader: leader_of(*id).map_or(0, NodeId::get),
         before: group.before.iter().map(|node| node.get()).collect(),
         replicas_wanted: u32::try_from(configuration.replicas_wanted(*id)).unwrap_or(u32::MAX),
     });
-    let departures = handle.monitor().departures(configuration).into_iter();
+    let departures = monitor.departures(configuration).into_iter();
     let departures = departures.map(|(group, departure)| {
         let Departure {
             slots_left,

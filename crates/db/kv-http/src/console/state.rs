@@ -51,7 +51,7 @@ pub(super) fn get(handle: &Handle) -> Value {
         "clients": Value::from_iter(clients),
         "members": Value::from_iter(members),
         "problems": Value::from_iter(problems),
-        "groups": groups(monitor, &status, configuration, &reports),
+        "groups": groups(monitor, (&status, &live), configuration, &reports),
         "migrations": configuration.map_or(json!([]), |it| migrations(monitor, it)),
         "resp_commands": traffic.resp_commands,
         "other_operations": traffic.grpc_operations + status.line.requests,
@@ -63,7 +63,7 @@ pub(super) fn get(handle: &Handle) -> Value {
 /// The groups with data. A cluster that was never sharded has no configuration.
 fn groups(
     monitor: &Monitor,
-    status: &NodeStatus,
+    (status, live): (&NodeStatus, &BTreeSet<NodeId>),
     configuration: Option<&Configuration>,
     reports: &BTreeMap<NodeId, NodeReport>,
 ) -> Value {
@@ -85,7 +85,7 @@ fn groups(
             Some(group) => group.hosts().map(NodeId::get).collect(),
             None => status.members.iter().map(|it| it.node_id.get()).collect(),
         };
-        let leader = monitor.leader_of(id);
+        let leader = monitor.leader_of(id).filter(|it| live.contains(it));
         let at_leader = leader.and_then(|leader| led.get(&(id, leader)));
         let replica = at_leader.or_else(|| replicas.get(&id));
         let lags = at_leader.into_iter().flat_map(|it| &it.lags);
