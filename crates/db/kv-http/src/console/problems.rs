@@ -41,6 +41,8 @@ pub(super) fn problems(
             "kontiki status"
         };
         add(true, format!("On this node, {trouble}."), command);
+    } else if let Some(text) = missing_zones(status, live) {
+        add(true, text, "kontiki status");
     }
     for id in full_disks.iter().map(|it| it.get()) {
         let text = format!("The disk of node {id} is full. Free some space.");
@@ -60,7 +62,7 @@ pub(super) fn problems(
             add(false, text, &format!("kontiki member replace {id}"));
         } else if !live.contains(&member.node_id) {
             let mut text = format!("Node {id} does not answer. Start it, or check the network.");
-            if status.leader.is_some() {
+            if status.leader.is_some() && health.groups_unavailable() == 0 {
                 text += &format!(" If it is lost for good, run `kontiki member replace {id}`.");
             }
             let host = member.address.as_deref().map(listen::host_of);
@@ -80,6 +82,15 @@ pub(super) fn problems(
         add(false, text, "kontiki shard balance --nodes");
     }
     problems
+}
+
+/// Only a leader reports this as its own trouble.
+fn missing_zones(status: &NodeStatus, live: &BTreeSet<NodeId>) -> Option<String> {
+    let voters = (status.members.iter()).filter(|it| it.voter && live.contains(&it.node_id));
+    let zones: BTreeSet<_> = voters.filter_map(|it| it.zone.as_ref()).collect();
+    let (commit, found) = (status.commit_zones, zones.len());
+    (commit > 1 && found < usize::from(commit))
+        .then(|| format!("Writes wait: a commit must span {commit} zones; reachable: {found}."))
 }
 
 /// The command that restarts the node on `host`, inferred from how this node is deployed.
