@@ -39,6 +39,11 @@ impl Health {
         }
     }
 
+    /// The ids of the degraded groups.
+    pub(super) fn groups(&self) -> impl Iterator<Item = u64> {
+        self.degraded_groups.iter().map(|group| group.id)
+    }
+
     pub(super) fn is_failure(&self) -> bool {
         !self.lost_data.is_empty() || self.degraded_groups.iter().any(|group| !group.available)
     }

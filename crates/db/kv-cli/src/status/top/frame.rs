@@ -77,6 +77,8 @@ impl Frame {
         if !older.is_empty() {
             let nodes = older.join(", ");
             summary += &format!("; an older release reports no traffic or groups on: {nodes}");
+        } else if let Some(group) = cluster.health.groups().find(|it| !groups.contains_key(it)) {
+            problems.push(format!("no leader answers for group {group}"));
         } else if !groups.is_empty() && !cluster.health.is_failure() {
             let keys = groups.values().map(|(_, group)| group.keys).sum();
             summary += &format!(", {}", counted(keys, "key"));
@@ -217,7 +219,7 @@ fn number(value: Option<u64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use kv_proto::admin::v1::{FollowerLag, Role};
+    use kv_proto::admin::v1::{DegradedGroup, FollowerLag, Role};
 
     use super::*;
     use crate::status::tests::status;
@@ -278,6 +280,24 @@ group  leader  lease  term  keys  entries/s  lag
         now.statuses.get_mut(&2).unwrap().1.led_groups.clear();
         let summary = Frame::new(&now, &answers(5_000, 1_000)).summary;
         assert!(summary.ends_with("ops/s; an older release reports no traffic or groups on: 2"));
+    }
+
+    #[test]
+    fn keys_are_not_summed_while_a_group_has_no_leader() {
+        let mut now = answers(7_000, 5_000);
+        now.statuses.get_mut(&1).unwrap().1.degraded_groups = vec![DegradedGroup {
+            group: 3,
+            replicas_wanted: 3,
+            replicas_live: 2,
+            available: true,
+            ..DegradedGroup::default()
+        }];
+        let frame = Frame::new(&now, &answers(5_000, 1_000));
+        assert!(frame.summary.ends_with("ops/s"), "{frame}");
+        assert_eq!(
+            frame.problems.last().unwrap(),
+            "no leader answers for group 3"
+        );
     }
 
     #[test]
