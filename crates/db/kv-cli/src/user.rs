@@ -172,6 +172,9 @@ async fn add(
     let rules = [words(&["on"]), vec![format!(">{password}")], permissions].concat();
     let added = connection.set_user(name, bytes(rules), UserScope::New);
     say!("{}", describe(&committed(added.await)?));
+    if name.contains(':') {
+        note!("warning: a name with a colon cannot sign in over gRPC or HTTP, or with `kontiki`");
+    }
     let users = connection.users().await.committed().unwrap_or_default();
     let is_open = |user: &User| user.name == DEFAULT_USER && user.on && user.needs_no_password;
     if users.iter().any(is_open) {
