@@ -91,7 +91,13 @@ impl Game {
                 let tied = round.scores.into_iter().filter(|it| Some(it.1) == best);
                 tied.map(|(who, _)| who).collect()
             }
-            ContestKind::Fight if round.left == 0 => round.scores.into_keys().collect(),
+            ContestKind::Fight if round.left == 0 => {
+                let took_part = |(who, score): &(String, u64)| {
+                    *score > 0 || self.work_of(who) == Some(Kind::Fight(at))
+                };
+                let fighters = round.scores.into_iter().filter(took_part);
+                fighters.map(|(who, _)| who).collect()
+            }
             ContestKind::Fight => Vec::new(),
         };
         let names: Vec<String> = winners
@@ -145,7 +151,8 @@ impl Game {
     pub(super) fn join_fight(&mut self, who: &str, at: usize) {
         let steps = self.world.contests[at].steps.max(1);
         let round = &mut self.rounds[at];
-        if round.scores.insert(who.to_owned(), 0).is_none() {
+        if !round.scores.contains_key(who) {
+            round.scores.insert(who.to_owned(), 0);
             round.left = round.left.saturating_add(steps);
         }
         let text = format!(

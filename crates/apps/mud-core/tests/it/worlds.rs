@@ -370,3 +370,21 @@ fn undo_reaches_every_change_and_guesses_none() {
     let lines = format!("{}look", "undo;".repeat(12));
     expect(&mut stage, "ann", &lines, "Two lines.");
 }
+
+#[test]
+fn a_player_who_leaves_a_fight_without_a_step_wins_nothing() {
+    let fields = "name = 'Leak'\ntext = ''\nroom = 'hall'\nkind = 'fight'\ncoins = 5\nsteps = 2";
+    let contest = format!("[[contest]]\n{fields}\nminutes = 10\nevery_minutes = 11\n");
+    let mut stage = ann_in(&format!("{INN}{contest}"));
+    sign_up(&mut stage, "bob");
+    let has_begun = (0..100).any(|_| {
+        stage.pass(Duration::from_secs(10));
+        stage.log().contains("Leak begins.")
+    });
+    assert!(has_begun);
+    stage.type_line("bob", "solve");
+    stage.type_line("bob", "stop");
+    stage.type_line("ann", "solve");
+    stage.pass(Duration::from_secs(500));
+    assert!(stage.log().contains("is over. Ann won"), "{}", stage.log());
+}
