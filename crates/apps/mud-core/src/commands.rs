@@ -429,7 +429,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["undo"],
         "undo [NUMBER]",
-        "Take a change back: the last one, if you don't say which.",
+        "Take a change back: your last one, if you don't say which.",
         Topic::Build,
         Game::undo,
     ),

@@ -286,10 +286,17 @@ impl Game {
     /// `undo`
     pub(crate) fn undo(&mut self, who: &str, rest: &str) {
         let mut recent = self.edits.iter().rev();
+        let own = self.name_of(who);
+        let has_own = self.edits.values().any(|it| !it.undone && it.by == own);
+        let is_meant = |edit: &Edit| !edit.undone && (edit.by == own || !has_own);
+        let is_blocked = |id: &String, edit: &Edit| {
+            (edit.keys.iter()).any(|it| self.edits_of(&it.0).any(|other| other > id))
+        };
         let found = match rest.trim_end_matches('.').parse::<usize>() {
             Ok(number) => number.checked_sub(1).and_then(|at| recent.nth(at)),
-            // Skip edits that another region has overwritten.
-            Err(_) if rest.is_empty() => recent.find(|(_, edit)| !edit.undone && self.stands(edit)),
+            // Skip edits that are lost, but not one that a later edit is in the way of.
+            Err(_) if rest.is_empty() => recent
+                .find(|(id, edit)| is_meant(edit) && (self.stands(edit) || is_blocked(id, edit))),
             Err(_) => return self.tell(who, bad("Give the number of a change, or nothing.")),
         };
         let found = found.filter(|(_, edit)| !edit.undone);
@@ -313,7 +320,22 @@ impl Game {
         edit.undone = true;
         self.keep(key("edit", &id), Some(encode(&edit)));
         self.tell(who, good(&format!("Taken back: {}.", edit.what)));
-        self.edits.insert(id, edit);
+        self.edits.insert(id, edit.clone());
+        // A room without edits follows the file, which may have changed meanwhile.
+        for (name, before, _) in &edit.keys {
+            if name.starts_with("room/") && before.is_some() && self.edits_of(name).count() == 0 {
+                self.hold_now(name, None);
+            }
+        }
+    }
+
+    /// The ids of the edits of a room or thing that are not undone.
+    fn edits_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a String> {
+        let is_of = move |edit: &Edit| !edit.undone && edit.keys.iter().any(|it| it.0 == name);
+        self.edits
+            .iter()
+            .filter(move |(_, edit)| is_of(edit))
+            .map(|(id, _)| id)
     }
 
     /// Whether an edit's results are still current. A thing's location does not count.

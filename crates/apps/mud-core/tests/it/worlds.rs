@@ -388,3 +388,18 @@ fn a_player_who_leaves_a_fight_without_a_step_wins_nothing() {
     stage.pass(Duration::from_secs(500));
     assert!(stage.log().contains("is over. Ann won"), "{}", stage.log());
 }
+
+#[test]
+fn undo_takes_back_the_builders_own_change_and_shows_the_current_file() {
+    let mut stage = ann_in(INN);
+    sign_up(&mut stage, "bob");
+    play(&mut stage, "ann", "role bob builder on;describe Oops");
+    play(&mut stage, "bob", "n;describe Mine");
+    stage.world = World::parse(&INN.replace("Two\n", "Three\n")).unwrap();
+    stage.hand_over(0, true);
+    expect(&mut stage, "ann", "undo;look", "Three");
+    expect(&mut stage, "bob", "look", "Mine");
+    play(&mut stage, "ann", "describe Hers;n;describe Hers too");
+    play(&mut stage, "bob", "describe Mine again");
+    expect(&mut stage, "ann", "undo", "changed again since then");
+}
