@@ -232,7 +232,7 @@ struct Person {
     mail: BTreeMap<String, Letter>,
     /// Time of the last password change in Unix milliseconds, or zero.
     password_ms: u64,
-    /// A restart interrupted a password change.
+    /// A restart or a lost connection interrupted a password change.
     resumes_dialog: bool,
     /// Set while the player is in the world.
     presence: Option<Presence>,
@@ -244,6 +244,8 @@ struct Person {
     typed: VecDeque<String>,
     leaves_at: Option<Instant>,
     work: Option<Work>,
+    /// The reports that were last listed to this moderator.
+    reports_read: Vec<String>,
     /// The target of `reply`.
     last_from: Option<String>,
     /// The cached balance.

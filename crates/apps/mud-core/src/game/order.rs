@@ -83,6 +83,12 @@ impl Game {
         let Some((other, minutes, why)) = self.sentence(who, rest, "mute bob 10 shouting") else {
             return;
         };
+        if minutes > 0 && self.is_admin(&other) {
+            return self.tell(who, bad("An administrator cannot be muted."));
+        }
+        if other == who && !self.is_admin(who) {
+            return self.tell(who, bad("That is up to another moderator."));
+        }
         self.set_standing(&other, MUTE, self.sanction(who, minutes, &why));
         let name = person(&self.name_of(&other));
         if minutes == 0 {
@@ -166,11 +172,10 @@ impl Game {
     /// `reports`
     pub(crate) fn reports(&mut self, who: &str, rest: &str) {
         if rest == "done" {
-            let all = core::mem::take(&mut self.complaints);
-            for id in all.keys() {
-                self.keep(key("complaint", id), None);
-            }
-            return self.tell(who, good("All reports are done."));
+            return self.clear_reports(who);
+        }
+        if let Some(moderator) = self.people.get_mut(who) {
+            moderator.reports_read = self.complaints.keys().cloned().collect();
         }
         let mut text = title("Reports");
         for it in self.complaints.values() {
@@ -191,6 +196,24 @@ impl Game {
             "\nNone.".to_owned()
         } else {
             format!("\n{} clears the list.", exit("reports done"))
+        };
+        self.tell(who, text);
+    }
+
+    /// Removes the reports that were listed to a moderator.
+    fn clear_reports(&mut self, who: &str) {
+        let read = self
+            .people
+            .get_mut(who)
+            .map(|it| core::mem::take(&mut it.reports_read));
+        for id in read.unwrap_or_default() {
+            if self.complaints.remove(&id).is_some() {
+                self.keep(key("complaint", &id), None);
+            }
+        }
+        let text = match self.complaints.is_empty() {
+            true => good("All reports are done."),
+            false => format!("Unread reports are kept: {} lists them.", exit("reports")),
         };
         self.tell(who, text);
     }

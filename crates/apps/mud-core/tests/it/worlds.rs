@@ -403,3 +403,16 @@ fn undo_takes_back_the_builders_own_change_and_shows_the_current_file() {
     play(&mut stage, "bob", "describe Mine again");
     expect(&mut stage, "ann", "undo", "changed again since then");
 }
+
+#[test]
+fn a_moderator_neither_lifts_their_own_mute_nor_clears_unread_reports() {
+    let mut stage = ann_in(INN);
+    sign_up(&mut stage, "bob");
+    play(&mut stage, "ann", "role bob moderator on;mute bob 5");
+    expect(&mut stage, "bob", "mute bob 0", "another moderator");
+    expect(&mut stage, "bob", "mute ann 5", "cannot be muted");
+    play(&mut stage, "bob", "report first;reports");
+    play(&mut stage, "ann", "report second");
+    let left = play(&mut stage, "bob", "reports done;reports");
+    assert!(left.contains("second") && !left.contains("first"), "{left}");
+}
