@@ -340,6 +340,9 @@ impl Game {
             return;
         };
         let (old, was_here) = (person.session.replace(id), person.is_here(&self.region));
+        let replaced = old.and_then(|old| self.sessions.get(&old));
+        let had_dialog = replaced.is_some_and(|it| it.dialog.is_some());
+        let had_dialog = core::mem::take(&mut person.resumes_dialog) || had_dialog;
         let missed = core::mem::take(&mut person.missed);
         person.leaves_at = None;
         person.shown = (None, None);
@@ -359,6 +362,10 @@ impl Game {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.stage = Stage::Playing(who.to_owned());
             session.waits = false;
+            if had_dialog && was_here {
+                // Otherwise the password that the player types next would run as a command.
+                session.queue.push_front("password".to_owned());
+            }
         }
         // Later than the known sign-in, even if the other region's clock is ahead.
         let entered_ms = self.now_ms().max(self.entered_ms(who).saturating_add(1));
@@ -441,12 +448,12 @@ impl Game {
         self.now = now;
         self.mapless.remove(&id);
         let session = self.sessions.remove(&id);
+        let had_dialog = session.as_ref().is_some_and(|it| it.dialog.is_some());
         if let Some(Stage::Playing(who)) = session.map(|session| session.stage)
-            && self
-                .people
-                .get(&who)
-                .is_some_and(|person| person.session == Some(id))
+            && let Some(person) = self.people.get_mut(&who)
+            && person.session == Some(id)
         {
+            person.resumes_dialog = had_dialog;
             self.lose(&who);
             self.act(&who, "stares into the distance: the connection is lost.");
         }

@@ -416,3 +416,13 @@ fn a_moderator_neither_lifts_their_own_mute_nor_clears_unread_reports() {
     let left = play(&mut stage, "bob", "reports done;reports");
     assert!(left.contains("second") && !left.contains("first"), "{left}");
 }
+
+#[test]
+fn a_password_change_starts_over_after_a_lost_connection() {
+    let mut stage = ann_in(INN);
+    play(&mut stage, "ann", "password;secret1");
+    stage.lose("ann");
+    stage.connect("ann", 0);
+    expect(&mut stage, "ann", "ann;secret1", "Change your password.");
+    assert_eq!(play(&mut stage, "ann", "new secret"), "New password:");
+}
