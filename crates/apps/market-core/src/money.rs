@@ -205,6 +205,14 @@ impl Money {
             let why = format!("it could mean about {whole} or {whole}{part}: {like}");
             return Err(refuse(&why));
         }
+        // `Display` groups thousands with commas, also where three decimals could follow one.
+        if let Some((whole, part)) = bare.split_once(',')
+            && (digits, part.len()) == (3, 3)
+            && whole.len() <= 3
+            && !is_zero(whole)
+        {
+            return Err(refuse(&format!("write {whole}.{part} or {whole}{part}")));
+        }
         // The last point or comma is the decimal separator, unless exactly three digits follow and
         // the currency has fewer decimals: then it groups thousands, except in `0,125`.
         let cut = bare.rfind(['.', ',']).filter(|&at| {
@@ -365,6 +373,17 @@ mod tests {
     fn superscripts_are_not_digits() {
         for text in ["12\u{2079}\u{2079}", "$12\u{b2}", "\u{2460}5"] {
             Money::parse(text, Currency::USD).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn a_displayed_amount_is_never_read_as_another() {
+        for code in ["USD", "JPY", "KWD"] {
+            for minor in [1, 250, 1_250, 125_000, 1_250_000, 1_250_500, 1_250_000_000] {
+                let money = Money::new(minor, code.parse().unwrap());
+                let read = Money::parse(&money.to_string(), money.currency);
+                assert!(read.map_or(code == "KWD", |it| it == money), "{money}");
+            }
         }
     }
 
