@@ -165,10 +165,12 @@ pub fn set(
                 return Err(Refusal::Limit(why.into()).into());
             }
         }
+        // Only `agree` accepts a higher price.
+        let before = cart.lines.iter().find(|line| line.item == item);
         let line = CartLine {
             item,
             quantity,
-            seen: found.price.minor,
+            seen: found.price.minor.min(before.map_or(i64::MAX, |it| it.seen)),
             until,
         };
         match cart.lines.iter().position(|line| line.item == item) {

@@ -213,6 +213,26 @@ fn only_its_seller_ends_a_coupon_and_open_orders_keep_it() {
 }
 
 #[test]
+fn changing_a_quantity_does_not_accept_a_higher_price() {
+    let mut market = Market::new();
+    let item = market.sell(&shop(), "Lamp", 5);
+    put(&mut market, anna(), item, 1).unwrap();
+    let dearer = Change {
+        price: Some(2_000),
+        ..Change::default()
+    };
+    market
+        .run(move |draft| update(draft, &shop(), item, &dearer))
+        .unwrap();
+    put(&mut market, anna(), item, 2).unwrap();
+    let refused = market.run(|draft| check_out(draft, &anna(), "a", None, &Method::Direct));
+    assert!(
+        matches!(refused, Err(Refusal::Dearer { .. })),
+        "{refused:?}"
+    );
+}
+
+#[test]
 fn adding_to_a_cart_adds() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 5);
