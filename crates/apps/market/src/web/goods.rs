@@ -1,5 +1,6 @@
 //! The catalogue, item and seller pages.
 
+use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -92,7 +93,7 @@ pub(super) async fn catalogue(
         @if found.is_near && !products.is_empty() {
             p.quiet { "No item matches all of these words. The closest matches:" }
         }
-        (cards(&products, asked.text("q")))
+        (cards(&products, asked.text("q"), &query.price))
         @if let Some(next) = found.next {
             p.more { a.button rel="next" href=(address(&asked, &[("after", &next.to_string())])) { "More" } }
         }
@@ -162,18 +163,30 @@ fn narrow(asked: &Fields, query: &Query, settings: &Settings, counts: &Counts) -
 /// A longer price gets a smaller font, so that it fits on one line of a card on a phone.
 const CARD_PRICE_CHARS_MAX: usize = 9;
 
-/// A grid of products. Each links to the variant with this SKU, or to the first one in stock.
-fn cards(products: &[Product], sku: &str) -> Markup {
+/// A grid of products. Each links to the variant that the search means, by its SKU, option or price,
+/// or to the first one in stock.
+fn cards(products: &[Product], search: &str, prices: &RangeInclusive<i64>) -> Markup {
+    let search = search.to_lowercase();
+    let misses = |offer: &&Offer| {
+        let listing = offer.listing();
+        let option = listing.option.to_lowercase();
+        let is_named = |word: &str| search.split_whitespace().any(|it| it == word);
+        let words = option.split(|c: char| !c.is_alphanumeric());
+        (
+            search.is_empty() || listing.sku.to_lowercase() != search,
+            !prices.contains(&offer.price.minor),
+            Reverse(words.filter(|word| is_named(word)).count()),
+            offer.left <= 0,
+        )
+    };
     let card = |variants: &Product| {
         let first = variants.first()?;
-        let has_sku = |it: &&Offer| !sku.is_empty() && it.listing().sku.eq_ignore_ascii_case(sku);
-        let target = variants.iter().find(has_sku);
-        let target = target.or_else(|| variants.iter().find(|it| it.left > 0));
+        let target = variants.iter().min_by_key(misses)?;
         let cheapest = variants.iter().min_by_key(|it| it.price.minor)?.price;
         let price = cheapest.to_string();
         Some(html! {
             li.card {
-                a href=(format_args!("/items/{}", target.unwrap_or(first).item.id)) {
+                a href=(format_args!("/items/{}", target.item.id)) {
                     (picture(&first.item))
                     h2 dir="auto" { (first.product()) }
                     p.price.long[price.chars().count() > CARD_PRICE_CHARS_MAX] {
@@ -365,7 +378,7 @@ pub(super) async fn seller(
     let main = html! {
         h1 dir="auto" { (seller.name()) }
         @if page.count == 0 { p.empty { "This seller has no listings." } }
-        (cards(&products, ""))
+        (cards(&products, "", &(0..=i64::MAX)))
         (more(&link, page.next, "More"))
     };
     Ok(frame.page(seller.name(), &main))

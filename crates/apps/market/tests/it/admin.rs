@@ -185,6 +185,8 @@ async fn imported_variants_share_a_card_and_an_export_imports_unchanged() {
     for (path, target) in [
         ("/?in=shirts", 2),
         ("/?q=LS-L", 3),
+        ("/?q=linen+L", 3),
+        ("/?q=linen&from=42", 3),
         ("/sellers?name=u:ann", 2),
     ] {
         let page = admin.get(path).await;
