@@ -68,7 +68,10 @@ impl Coupon {
         if self.until.is_some_and(|end| end <= now) {
             return refuse("it has expired");
         }
-        if goods.minor == 0 || goods.minor < self.least {
+        if goods.minor == 0 {
+            return refuse("it does not apply to these items");
+        }
+        if goods.minor < self.least {
             return refuse("the order is below its minimum for this seller");
         }
         match self.off {

@@ -175,13 +175,19 @@ impl Site {
         let cart = records.get::<Cart>(&member.party).await?;
         let rows = self.rows(cart.unwrap_or_default(), member).await?;
         let is_dearer = rows.iter().any(|row| row.price() > row.line.seen);
+        let mut currencies = rows.iter().filter_map(Row::currency);
+        let is_mixed = currencies
+            .next()
+            .is_some_and(|first| currencies.any(|it| it != first));
         let main = html! {
             h1 { "Your cart" }
             @if rows.is_empty() {
                 p.empty { "Your cart is empty. " a href="/" { "Browse items" } }
             } @else {
                 ul.lines { @for row in &rows { (self.row(row)) } }
-                @if is_dearer {
+                @if is_mixed {
+                    p.notice { "These items are sold in different currencies: order them one after the other." }
+                } @else if is_dearer {
                     form.notice.apart method="post" action="/cart/agree" {
                         p { "A price has increased since you added the item to your cart." }
                         button.strong { "Accept the new prices" }
