@@ -215,7 +215,9 @@ pub fn tell(draft: &mut Draft<'_>, id: FanId) -> Result<bool, Halt> {
     let page = draft.get::<WishPage>(&(id.item, next.page))?;
     let parties = &page.unwrap_or_default().parties;
     draft.need(parties.iter().map(Inbox::key))?;
-    for party in parties {
+    let is_account = |party: &Party| party.address().is_none();
+    let is_hidden = !fan.gone && parties.iter().any(is_account) && is_hidden(draft, id.item)?;
+    for party in parties.iter().filter(|it| !(is_hidden && is_account(it))) {
         if let Some(news) = fan.news(party, id.item) {
             draft.notify(party, news)?;
         }
@@ -223,6 +225,13 @@ pub fn tell(draft: &mut Draft<'_>, id: FanId) -> Result<bool, Halt> {
     next.page += 1;
     draft.put(&id, next);
     Ok(true)
+}
+
+/// Whether the web shop hides an item, because it has another owner.
+fn is_hidden(draft: &mut Draft<'_>, item: u64) -> Result<bool, Halt> {
+    let settings = crate::settings::current(draft)?;
+    let item = draft.get::<Item>(&item)?;
+    Ok(item.is_some_and(|item| !settings.admits(&item.seller)))
 }
 
 /// One buyer's rating of an item.

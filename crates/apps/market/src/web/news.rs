@@ -221,13 +221,14 @@ pub(super) async fn wishes(
             rows.push((wish, offer));
         }
     }
+    let settings = site.shop.catalogue.settings();
     let main = html! {
         h1 { "Your wish list" }
         @if rows.is_empty() {
             p.empty { "Your wish list is empty. Add an item to be notified when its price drops or it is back in stock." }
         }
         ul.lines {
-            @for (wish, offer) in &rows { (row(wish.price, offer)) }
+            @for (wish, offer) in &rows { (row(wish.price, offer, settings.admits(&offer.item.seller))) }
         }
         (more("/wishes?after=", next, "More"))
     };
@@ -235,14 +236,14 @@ pub(super) async fn wishes(
     Ok(frame.page("Your wish list", &main))
 }
 
-fn row(was: Money, offer: &crate::catalogue::Offer) -> Markup {
+fn row(was: Money, offer: &crate::catalogue::Offer, is_admitted: bool) -> Markup {
     let item = &offer.item;
     html! {
         li {
             div {
                 a.name dir="auto" href=(format_args!("/items/{}", item.id)) { (item.name) }
                 p { (stars(item.rating)) }
-                @if item.gone { p.out { "No longer sold" } }
+                @if item.gone || !is_admitted { p.out { "No longer sold" } }
                 @else if offer.left == 0 { p.out { "Sold out" } }
             }
             form method="post" action="/wishes" {

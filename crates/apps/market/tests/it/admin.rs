@@ -111,12 +111,15 @@ async fn a_single_owner_shop_hides_other_sellers_until_it_is_opened_again() {
     sell(&mut ben, "Canoe", "10", "5").await;
     put(&mut anna, "1", "1").await;
     let open = order(&mut anna, "before", "", "").await.to;
+    anna.post("/wishes", &[("item", "1"), ("wish", "yes")])
+        .await;
     put(&mut anna, "1", "1").await;
     let form = admin.get("/admin/settings").await;
     save_settings(&mut admin, &form, &[("owner", "owner")]).await;
 
     assert_eq!(sell(&mut admin, "Lamp", "10", "5").await.to, "/items/2");
     assert_shows(&owner.get("/desk").await, "Lamp");
+    assert_shows(&anna.get("/wishes").await, "No longer sold");
     let front = anna.get("/").await.text;
     assert!(front.contains("Lamp") && !front.contains("Canoe") && !front.contains("/desk"));
     assert_eq!(order(&mut anna, "after", "", "").await.status, 403);
@@ -145,6 +148,7 @@ async fn a_single_owner_shop_hides_other_sellers_until_it_is_opened_again() {
     let form = admin.get("/admin/settings").await;
     save_settings(&mut admin, &form, &[("owner", "")]).await;
     assert_shows(&anna.get("/?q=canoe").await, "Canoe");
+    assert_shows(&owner.get("/desk").await, "Lamp");
     assert_eq!(order(&mut anna, "after", "", "").await.status, 303);
     market.assert_sound().await;
     market.stop().await;

@@ -8,6 +8,7 @@ use market_core::{Draft, Party, Refusal};
 use maud::html;
 
 use super::Admin;
+use super::users::refusal;
 use crate::web::fields::{Asked, Fields, shown};
 use crate::web::visitor::{Member, party_of};
 use crate::web::{Page, Site, legal, see};
@@ -57,6 +58,12 @@ impl Site {
             "" => None,
             name => Some(party_of(&self.person(name).await?)),
         };
+        // An owner sells without the role, and will need it to complete their orders.
+        if let Some(outgoing) = self.fresh_settings().await?.owner.as_ref()
+            && owner.as_ref() != Some(outgoing)
+        {
+            self.make_seller(outgoing.name()).await.map_err(refusal)?;
+        }
         let typed = read(fields, "", owner);
         self.change_settings(move |settings| settings.merge(&shown, &typed))
             .await

@@ -42,7 +42,7 @@ pub(super) async fn act(
     }
 }
 
-fn refusal(error: PeopleError) -> Refusal {
+pub(super) fn refusal(error: PeopleError) -> Refusal {
     match error {
         PeopleError::Store(error @ StoreError::Unknown { .. }) => {
             Refusal::State(format!("{error}; check the account, or try again").into())
