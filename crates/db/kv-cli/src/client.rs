@@ -1,6 +1,7 @@
 //! The flags for connecting to a cluster, and the error messages of failed calls.
 
-use std::path::PathBuf;
+use std::path::{PathBuf, absolute};
+use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use std::{env, fmt};
@@ -67,6 +68,21 @@ impl ClientArgs {
 }
 
 impl ClientArgs {
+    /// Lets a child process reach the same cluster as the same user.
+    pub(crate) fn export(&self, command: &mut Command) -> Result<()> {
+        command.env("KONTIKI_ENDPOINT", self.endpoint.join(","));
+        command.envs(self.user.iter().map(|user| ("KONTIKI_USER", user)));
+        // A pipe can be read only once.
+        if let Some(file) = self.password_file.as_ref().filter(|it| it.is_file()) {
+            command.env("KONTIKI_PASSWORD_FILE", absolute(file)?);
+            command.env_remove("KONTIKI_PASSWORD");
+        }
+        if let Some(dir) = &self.tls_dir {
+            command.env("KONTIKI_TLS_DIR", absolute(dir)?);
+        }
+        Ok(())
+    }
+
     fn tls(&self) -> Result<Option<Tls>> {
         let tls = self.tls_dir.as_ref();
         let tls = tls.map(|dir| Tls::open(dir, Demand::Always));

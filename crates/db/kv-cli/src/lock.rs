@@ -84,14 +84,14 @@ pub(crate) struct LockArgs {
 }
 
 pub(crate) async fn run(args: LockArgs) -> Result<ExitCode> {
-    let client = args.client.connect()?;
     if let Some(token) = args.free {
+        let client = args.client.connect()?;
         let freed = client.release_lock(args.name.clone(), token).await;
         let freed = freed.map_err(|failed| unanswered(&failed))?;
         return Ok(ExitCode::from(u8::from(!freed)));
     }
     let Some((program, arguments)) = args.command.split_first() else {
-        return show(&client, &args.name).await;
+        return show(&args.client.connect()?, &args.name).await;
     };
     if !is_there(program) {
         note!("error: {} is not found", Path::new(program).display());
@@ -99,7 +99,7 @@ pub(crate) async fn run(args: LockArgs) -> Result<ExitCode> {
     }
     let mut command = Command::new(program);
     command.args(arguments);
-    match hold(&args, &client, command).await {
+    match hold(&args, command).await {
         Ok(code) => Ok(ExitCode::from(code)),
         Err(error) => {
             error::print(&error);
@@ -136,7 +136,9 @@ fn is_there(program: &OsStr) -> bool {
 }
 
 /// Acquires the lock, runs the command, and releases the lock.
-async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<u8> {
+async fn hold(args: &LockArgs, mut command: Command) -> Result<u8> {
+    let client = &args.client.connect()?;
+    args.client.export(command.as_std_mut())?;
     let mut signals = Signals::new()?;
     let owner = Bytes::from(owner());
     let options = LockOptions {
@@ -177,8 +179,7 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
     };
     command
         .env("KONTIKI_LOCK_TOKEN", lock.token().to_string())
-        .env(FENCE, fence.to_string())
-        .env("KONTIKI_ENDPOINT", args.client.endpoint.join(","));
+        .env(FENCE, fence.to_string());
     let child = match command.spawn() {
         Ok(child) => child,
         Err(error) => {
@@ -294,8 +295,8 @@ impl Running {
     /// Forwards a signal to the command and its processes. Returns their ids.
     fn pass_on(&self, signal: Signal) -> Vec<Pid> {
         let ids = self.ids();
-        // Otherwise the terminal has already sent them the signal.
-        if self.group == Group::Own || signal != Signal::INT {
+        // Otherwise the terminal has probably sent them the signal too.
+        if self.group == Group::Own || signal != Signal::INT || !is_in_foreground() {
             self.signal(&ids, signal);
         }
         // A stopped process handles a signal only after it is resumed.

@@ -276,3 +276,28 @@ fn a_signal_frees_the_lock_only_after_the_children_have_ended() {
     assert_eq!(shell.run(&["get", "cleanup"]).1.trim(), "done", "{errors}");
     cluster.stop();
 }
+
+#[test]
+fn a_command_acts_as_the_user_that_holds_the_lock() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_cluster, shell) = start(directory.path());
+    let file = directory.path().join("password");
+    let file = file.to_str().unwrap();
+    let put = |key: &str| {
+        let script = format!("\"$KONTIKI\" put {key} v");
+        let user = ["--user", "ann", "--password-file", file];
+        shell.run(&[&["lock", "app:l"][..], &user, &["--", "sh", "-c", &script]].concat())
+    };
+    assert_eq!(put("app:k").0, Some(125), "the file is missing");
+    fs::write(file, "a long secret\n").unwrap();
+    let added = kontiki()
+        .args(["user", "add", "ann", "~app:*", "+@all"])
+        .args(["--new-password-file", file, "--endpoint", &shell.endpoint])
+        .output()
+        .unwrap();
+    assert!(added.status.success(), "{added:?}");
+    let (code, _, errors) = put("app:k");
+    assert_eq!(code, Some(0), "{errors}");
+    let (code, _, errors) = put("other");
+    assert!(code == Some(2) && errors.contains("permission"), "{errors}");
+}
