@@ -236,6 +236,7 @@ impl Renewals {
     /// Renews the lock until it is lost, or until `stopped`, which releases it.
     async fn run(self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failed> {
         let mut pause = self.ttl / RENEWED_AFTER;
+        let mut cause = String::new();
         loop {
             tokio::select! {
                 // Nothing is ever sent: closing the channel is the signal.
@@ -252,14 +253,16 @@ impl Renewals {
                 Ok(Ok(())) => {
                     self.sure_until.send_replace(sent + self.ttl);
                     pause = self.ttl / RENEWED_AFTER;
+                    cause.clear();
                     continue;
                 }
                 Ok(Err(error)) if !error.is_fenced() && Instant::now() < sure_until => {
                     pause = self.ttl / REPEATED_AFTER;
+                    cause = format!(": {error}");
                     continue;
                 }
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => "it could not be renewed in time".to_owned(),
+                Err(_) => format!("it could not be renewed in time{cause}"),
             };
             self.lose.send_replace(Some(why.into()));
             return Ok(());
