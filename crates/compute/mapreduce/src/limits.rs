@@ -61,6 +61,9 @@ pub const STORE_TRIES_MAX: u32 = 20;
 pub const RUNNING_MAX: usize = 8;
 /// The limit on queued jobs.
 pub const QUEUE_MAX: usize = 1_000;
+/// How long a worker waits for its last coordinator before it tries the others. If that one hangs,
+/// the worker must reach its successor before it counts as lost there.
+pub(crate) const LAST_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which the leading coordinator renews its lease.
 pub const LEADER_RENEW: Duration = Duration::from_secs(1);
 /// A coordinator that has not renewed for this long is replaced.

@@ -27,7 +27,7 @@ use mapreduce_core::WorkerId;
 use mapreduce_data::Registry;
 use monitor::Port;
 use stdx::Backoff;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
@@ -130,6 +130,7 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
         first: 0,
         since: Instant::now(),
         trouble: None,
+        first_timeout: Duration::MAX,
     };
     loop {
         let connected = tokio::select! {
@@ -137,8 +138,11 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
             // There is no coordinator to notify.
             () = &mut leave, if !worker.draining => return Ok(()),
         };
-        let mut client = connected;
-        match worker.session(&mut client, leave.as_mut()).await {
+        let (mut client, accept_timeout) = connected;
+        match worker
+            .session(&mut client, accept_timeout, leave.as_mut())
+            .await
+        {
             Ok(End::Left) => return Ok(()),
             Ok(End::Rejected(reason)) => {
                 return Err(Error::new(format!("the coordinator rejected this worker: {reason}")).hint(
@@ -155,6 +159,9 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
         worker.publish_load(false);
         if core::mem::take(&mut worker.was_accepted) {
             search.since = Instant::now();
+            if worker.config.coordinators.len() > 1 {
+                search.first_timeout = limits::LAST_LEADER_TIMEOUT;
+            }
         } else {
             // This coordinator may be a standby: try the next one.
             search.first += 1;
@@ -167,16 +174,19 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
 struct Search {
     /// The address to try first, in round-robin order.
     first: usize,
+    /// The limit on each step of the next attempt.
+    first_timeout: Duration,
     since: Instant,
     /// The last reachable coordinator's reason for refusing.
     trouble: Option<Error>,
 }
 
-/// Connects to the next reachable coordinator, which may not be the leader.
+/// Connects to the next reachable coordinator, which may not be the leader. Also returns how long
+/// it may take to accept the session.
 async fn connect(
     config: &WorkerConfig,
     search: &mut Search,
-) -> Result<CoordinatorClient<Signed>, Error> {
+) -> Result<(CoordinatorClient<Signed>, Duration), Error> {
     let mut backoff = Backoff::new(limits::CONNECT_BACKOFF.0, limits::CONNECT_BACKOFF.1);
     let count = config.coordinators.len();
     let dialer = Dialer(config.door.tls.clone());
@@ -186,7 +196,11 @@ async fn connect(
         let late = search.since.elapsed() >= config.patience;
         for at in search.first..search.first + count {
             let address = &config.coordinators[at % count];
-            match dialer.to_coordinator(address).await {
+            let limit = core::mem::replace(&mut search.first_timeout, Duration::MAX);
+            let Ok(dialed) = timeout(limit, dialer.to_coordinator(address)).await else {
+                continue;
+            };
+            match dialed {
                 // The retry period has expired.
                 Ok(_) if late => {}
                 Ok(channel) => {
@@ -194,7 +208,7 @@ async fn connect(
                         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
                         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
                     search.first = at % count;
-                    return Ok(client);
+                    return Ok((client, limit));
                 }
                 Err(unreachable) => {
                     let may_change = matches!(unreachable, Unreachable::Now(_));

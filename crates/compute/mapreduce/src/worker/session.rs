@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kv::client::Signed;
 use mapreduce_core::{
@@ -14,7 +15,7 @@ use mapreduce_core::{
 use mapreduce_data::{Cancel, Job, Progress, storage};
 use stdx::error::describe;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::dial::Dialer;
@@ -95,7 +96,7 @@ pub(crate) struct Worker {
     pub(crate) config: WorkerConfig,
     pub(crate) outputs: Arc<Outputs>,
     pub(crate) draining: bool,
-    pub(crate) drain_max: std::time::Duration,
+    pub(crate) drain_max: Duration,
     drain_until: Option<Instant>,
     /// Whether a coordinator accepted the last connection.
     pub(crate) was_accepted: bool,
@@ -153,14 +154,15 @@ impl Worker {
     pub(crate) async fn session(
         &mut self,
         client: &mut CoordinatorClient<Signed>,
+        accept_timeout: Duration,
         mut leave: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<End, Error> {
         let (sender, receiver) = mpsc::channel(limits::RESULTS_MAX);
         let hello = worker_message::Kind::Hello(self.hello()?);
         send(&sender, hello).await?;
-        let mut messages = client
-            .work(ReceiverStream::new(receiver))
+        let mut messages = timeout(accept_timeout, client.work(ReceiverStream::new(receiver)))
             .await
+            .context("the coordinator does not answer")?
             .context("the coordinator refused the session")?
             .into_inner();
         self.was_accepted = true;
@@ -592,10 +594,7 @@ impl Worker {
         drop(self);
         // Every attempt holds a sender until it has ended.
         let ended = async { while news.recv().await.is_some() {} };
-        if tokio::time::timeout(limits::CANCEL_TIMEOUT, ended)
-            .await
-            .is_err()
-        {
+        if timeout(limits::CANCEL_TIMEOUT, ended).await.is_err() {
             tracing::debug!("exiting although an attempt has not stopped");
         }
     }
