@@ -6,6 +6,7 @@
 //! stand by.
 
 mod driver;
+mod ending;
 pub(crate) mod history;
 mod http;
 mod leader;

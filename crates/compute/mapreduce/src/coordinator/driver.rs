@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kv::store::Store;
 use mapreduce_core::{
@@ -14,14 +15,15 @@ use mapreduce_data::Registry;
 use mapreduce_data::storage;
 use stdx::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval};
 
+use crate::coordinator::ending::{self, Closing, give_back, has_claim};
 use crate::coordinator::history::{History, What};
 use crate::coordinator::peer::{self, Peer, ToWorkerSender};
+use crate::coordinator::plan;
 use crate::coordinator::running::Running;
-use crate::coordinator::state::{State as Persisted, Written};
-use crate::coordinator::{plan, publish};
-use crate::error::{Context as _, Error};
+use crate::coordinator::state::{State as Persisted, Written, persist_hint};
+use crate::error::Error;
 use crate::limits;
 use crate::spec::{JobRequest, JobSpec, State, Status, Summary};
 use crate::wire::encode;
@@ -76,6 +78,10 @@ pub(crate) enum Input {
         job: String,
         result: Result<(), Error>,
     },
+    Closed {
+        job: String,
+        outcome: Outcome,
+    },
 }
 
 /// All jobs and connected workers, for the HTTP port.
@@ -116,6 +122,7 @@ pub(crate) struct Driver {
     jobs: BTreeMap<String, watch::Sender<Status>>,
     queue: VecDeque<String>,
     running: BTreeMap<String, Running>,
+    closing: BTreeMap<String, Closing>,
 }
 
 impl Driver {
@@ -140,6 +147,7 @@ impl Driver {
             jobs: BTreeMap::new(),
             queue: VecDeque::new(),
             running: BTreeMap::new(),
+            closing: BTreeMap::new(),
         };
         let mut summaries = persisted.summaries().await?;
         summaries.sort_by_key(|summary| (summary.submitted_ms, summary.id.clone()));
@@ -157,7 +165,7 @@ impl Driver {
         let status = Status {
             summary,
             view: None,
-            elapsed: core::time::Duration::ZERO,
+            elapsed: Duration::ZERO,
             input_bytes,
         };
         self.jobs.insert(id, watch::Sender::new(status));
@@ -181,7 +189,7 @@ impl Driver {
                     let now = self.now();
                     for running in self.running.values_mut() {
                         running.job.on_timeout(now);
-                        running.history.on_timeout();
+                        running.history.on_timeout().await;
                     }
                     self.show();
                 }
@@ -193,7 +201,7 @@ impl Driver {
                 };
                 self.on_input(input).await?;
             }
-            self.act().await?;
+            self.act()?;
         }
     }
 
@@ -211,7 +219,7 @@ impl Driver {
             };
             let spec = self.persisted.spec(&id).await?;
             self.begin(spec).await?;
-            self.act().await?;
+            self.act()?;
         }
         Ok(())
     }
@@ -230,9 +238,7 @@ impl Driver {
                 return self.finish(&spec.id, outcome).await;
             }
         };
-        let (place, scratch) = (Arc::clone(&storage), self.scratch.join(&spec.id));
-        let opened = tokio::task::spawn_blocking(move || History::open(place, scratch));
-        let mut history = opened.await.context("cannot open the history")?;
+        let mut history = History::open(Arc::clone(&storage), self.scratch.join(&spec.id)).await;
         history.add(What::Opened(job.epoch().0));
         let mut running = Running {
             spec,
@@ -321,6 +327,7 @@ impl Driver {
                     current.job.on_published(now, result);
                 }
             }
+            Input::Closed { job, outcome } => self.on_closed(&job, outcome).await?,
         }
         Ok(())
     }
@@ -431,7 +438,7 @@ impl Driver {
 
     /// Plans a job's inputs on another thread.
     fn plan(
-        &self,
+        &mut self,
         request: JobRequest,
         files: Vec<SideFile>,
         reply: oneshot::Sender<Result<String, Error>>,
@@ -441,10 +448,18 @@ impl Driver {
             let _gone = reply.send(Ok(id.clone()));
             return;
         }
-        if self.queue.len() >= limits::QUEUE_MAX {
+        let waiting: usize = self.closing.values().map(|it| it.waiting.len()).sum();
+        if self.queue.len() + waiting >= limits::QUEUE_MAX {
             let error = Error::new("the job queue is full").hint("submit it again later");
             let _gone = reply.send(Err(error));
             return;
+        }
+        if let Some(earlier) = self
+            .closing
+            .values_mut()
+            .find(|it| it.output == request.output)
+        {
+            return earlier.waiting.push((request, files, reply));
         }
         let registry = Arc::clone(&self.registry);
         let inputs = self.inputs.clone();
@@ -505,7 +520,7 @@ impl Driver {
         let unfinished = self.running.keys().chain(&self.queue);
         let superseded: Vec<String> = unfinished.filter(is_superseded).cloned().collect();
         // Jobs are planned concurrently, so the last to be accepted may have lost the claim.
-        if superseded.is_empty() || timeout(limits::LAST_WORDS, has_claim(spec)).await != Ok(true) {
+        if superseded.is_empty() || !has_claim(spec).await {
             return;
         }
         for id in superseded {
@@ -525,11 +540,11 @@ impl Driver {
         if let Some(at) = self.queue.iter().position(|queued| queued == id) {
             let spec = self.persisted.spec(id).await?;
             let outcome = Outcome::Failed(JobError::Killed { reason });
-            self.finish(id, outcome).await?;
+            // No journal has this kill, so store it before the claim is released.
+            self.store_end(id, outcome.clone()).await?;
             self.queue.remove(at);
-            if timeout(limits::LAST_WORDS, give_back(&spec)).await.is_err() {
-                tracing::warn!("the output store timed out; the job's claim may remain");
-            }
+            let closing = ending::close(spec, None, outcome, self.inputs.clone());
+            self.closing.insert(id.to_owned(), closing);
             return Ok(());
         }
         Err(if self.jobs.contains_key(id) {
@@ -540,7 +555,7 @@ impl Driver {
     }
 
     /// Performs the actions of all state machines.
-    async fn act(&mut self) -> Result<(), End> {
+    fn act(&mut self) -> Result<(), End> {
         let ids: Vec<String> = self.running.keys().cloned().collect();
         for id in ids {
             while let Some(running) = self.running.get_mut(&id) {
@@ -565,43 +580,53 @@ impl Driver {
                         tracing::debug!(?event, job = id, "job");
                         running.history.add(What::Event(event));
                     }
-                    Action::Ended(outcome) => self.on_job_ended(&id, outcome).await?,
+                    Action::Ended(outcome) => self.on_job_ended(&id, outcome),
                 }
             }
         }
         Ok(())
     }
 
-    async fn on_job_ended(&mut self, id: &str, outcome: Outcome) -> Result<(), Error> {
+    fn on_job_ended(&mut self, id: &str, outcome: Outcome) {
         self.show();
-        let Some(current) = self.running.remove(id) else {
-            return Ok(());
+        let Some(Running { spec, history, .. }) = self.running.remove(id) else {
+            return;
         };
         self.share_slots();
-        let words = match &outcome {
-            Outcome::Succeeded => "succeeded".to_owned(),
-            Outcome::Failed(error) => format!("failed: {error}"),
-        };
-        let is_failed = matches!(outcome, Outcome::Failed(_));
-        let last_words = async {
-            current.history.close(words, !is_failed).await;
-            if is_failed {
-                give_back(&current.spec).await;
-            }
-        };
-        // An unavailable object store must not keep the job from finishing.
-        if timeout(limits::LAST_WORDS, last_words).await.is_err() {
-            tracing::warn!("the output store timed out; temporary files may remain");
-        }
         for peer in self.peers.values_mut() {
-            peer.held.remove(&current.spec.id);
+            peer.held.remove(id);
         }
-        self.finish(&current.spec.id, outcome).await
+        let closing = ending::close(spec, Some(history), outcome, self.inputs.clone());
+        self.closing.insert(id.to_owned(), closing);
     }
 
+    async fn on_closed(&mut self, id: &str, outcome: Outcome) -> Result<(), Error> {
+        self.finish(id, outcome).await?;
+        // Workers that have connected since the job's end still hold its files.
+        for peer in self.peers.values().filter(|it| it.held.contains_key(id)) {
+            self.close_others(peer);
+        }
+        for peer in self.peers.values_mut() {
+            peer.held.remove(id);
+        }
+        let waiting = self.closing.remove(id).map(|it| it.waiting);
+        for (request, files, reply) in waiting.unwrap_or_default() {
+            self.plan(request, files, reply);
+        }
+        Ok(())
+    }
+
+    /// Stores a job's end, and tells its watchers.
     async fn finish(&self, id: &str, outcome: Outcome) -> Result<(), Error> {
+        if let Some(status) = self.store_end(id, outcome).await? {
+            self.jobs[id].send_replace(status);
+        }
+        Ok(())
+    }
+
+    async fn store_end(&self, id: &str, outcome: Outcome) -> Result<Option<Status>, Error> {
         let Some(sender) = self.jobs.get(id) else {
-            return Ok(());
+            return Ok(None);
         };
         let mut status = sender.borrow().clone();
         status.summary.error = match &outcome {
@@ -610,8 +635,7 @@ impl Driver {
         };
         status.summary.state = State::Ended(outcome);
         self.persisted.put_summary(&status.summary).await?;
-        sender.send_replace(status);
-        Ok(())
+        Ok(Some(status))
     }
 
     /// Publishes the status of the running jobs to their watchers.
@@ -621,58 +645,5 @@ impl Driver {
                 sender.send_replace(running.status());
             }
         }
-    }
-}
-
-/// The likely remedy for a job that cannot be stored.
-fn persist_hint(splits: usize) -> String {
-    /// Fewer splits take less than 1 MiB in the store.
-    const MANY_SPLITS: usize = 2_000;
-    let space = "free some space for the coordinator's state: `run` keeps it in --dir, by default \
-                 in the output directory, and `coordinator` in --store";
-    if splits < MANY_SPLITS {
-        return space.to_owned();
-    }
-    format!("make fewer splits with a larger --split-size, or {space}")
-}
-
-/// Whether a job is known to hold the claim on its output.
-async fn has_claim(spec: &JobSpec) -> bool {
-    let output = spec.request.output.clone();
-    let read = move || publish::claimant(&*storage::open(&output)?);
-    let claimant = tokio::task::spawn_blocking(read).await;
-    matches!(claimant, Ok(Ok(Some(claimant))) if claimant == spec.id)
-}
-
-/// Releases a job's claim on an output that it will not publish.
-async fn give_back(spec: &JobSpec) {
-    let (job, output) = (spec.id.clone(), spec.request.output.clone());
-    let released = tokio::task::spawn_blocking(move || {
-        let storage = storage::open(&output)?;
-        // Another job may have claimed the output, and then owns the attempt files.
-        if publish::claimant(&*storage)?.is_some_and(|claimant| claimant != job) {
-            return Ok(());
-        }
-        publish::release(&*storage)
-    });
-    match released.await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "cannot remove attempt files"),
-        Err(error) => tracing::warn!(%error, "cannot remove attempt files"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_job_with_many_splits_is_told_to_make_fewer() {
-        let small = persist_hint(2);
-        assert!(
-            small.contains("--dir") && !small.contains("--split-size"),
-            "{small}"
-        );
-        assert!(persist_hint(100_000).contains("--split-size"));
     }
 }

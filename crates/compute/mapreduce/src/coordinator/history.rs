@@ -41,78 +41,118 @@ pub(crate) enum What {
     Ended(String),
 }
 
-/// The history of a running job.
+/// The entries that wait for the history's file take at most this much memory.
+const BACKLOG_BYTES_MAX: usize = 16 << 20;
+
+/// The history of a running job. No method but `close` waits for an object store.
 #[derive(Debug)]
 pub(crate) struct History {
     storage: Arc<dyn Storage>,
-    /// The names of the history and of the timeline in the output.
-    names: [&'static str; 2],
-    /// The local file: in the output, or in `scratch` if the output is in an object store.
-    path: PathBuf,
     scratch: PathBuf,
-    file: Option<File>,
+    draft: Option<Draft>,
+    /// An attempt to open the draft, which may have to download an earlier coordinator's.
+    opening: Option<JoinHandle<Result<Draft, Error>>>,
+    /// Entries that are not in the draft yet.
+    backlog: Vec<u8>,
     /// Since when the uploaded copy has been out of date.
     behind: Option<Instant>,
     delivery: Option<JoinHandle<()>>,
 }
 
+/// The local file: in the output, or in `scratch` if the output is in an object store.
+#[derive(Debug)]
+struct Draft {
+    /// The names of the history and of the timeline in the output.
+    names: [&'static str; 2],
+    path: PathBuf,
+    /// `None` after a failed write.
+    file: Option<File>,
+}
+
 impl History {
     /// Opens the history, appending to that of an earlier coordinator.
-    pub(crate) fn open(storage: Arc<dyn Storage>, scratch: PathBuf) -> Self {
-        let names = publish::diagnostics(&*storage).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot check for an earlier history");
-            [publish::HISTORY, publish::TIMELINE]
-        });
-        let path = storage.draft(names[0], &scratch);
-        let file = match open_at_end(&*storage, names[0], &path, &scratch) {
-            Ok(file) => Some(file),
-            Err(error) => {
-                tracing::warn!("cannot record the job's history: {}", error.line());
-                None
-            }
-        };
-        Self {
+    pub(crate) async fn open(storage: Arc<dyn Storage>, scratch: PathBuf) -> Self {
+        let mut history = Self {
             storage,
-            names,
-            path,
             scratch,
-            file,
+            draft: None,
+            opening: None,
+            backlog: Vec::new(),
             behind: None,
             delivery: None,
+        };
+        history.begin_opening();
+        if history.storage.directory().is_some() {
+            history.finish_opening().await;
         }
+        history
+    }
+
+    fn begin_opening(&mut self) {
+        let (storage, scratch) = (Arc::clone(&self.storage), self.scratch.clone());
+        self.opening = Some(tokio::task::spawn_blocking(move || {
+            let names = publish::diagnostics(&*storage)?;
+            let path = storage.draft(names[0], &scratch);
+            let file = Some(open_at_end(&*storage, names[0], &path, &scratch)?);
+            Ok(Draft { names, path, file })
+        }));
+    }
+
+    async fn finish_opening(&mut self) {
+        let Some(opening) = self.opening.take() else {
+            return;
+        };
+        match opening.await.context("the task has failed").flatten() {
+            Ok(draft) => self.draft = Some(draft),
+            Err(error) => tracing::warn!("cannot open the job's history: {}", error.line()),
+        }
+        self.flush();
     }
 
     pub(crate) fn add(&mut self, what: What) {
-        let at = wall_ms();
-        let Some(file) = &mut self.file else {
-            return;
-        };
-        let written = serde_json::to_vec(&Entry { at, what })
-            .map_err(io::Error::from)
-            .and_then(|mut line| {
-                line.push(b'\n');
-                file.write_all(&line)
+        if self.backlog.len() < BACKLOG_BYTES_MAX {
+            let line = serde_json::to_vec(&Entry {
+                at: wall_ms(),
+                what,
             });
-        if let Err(error) = written {
-            tracing::warn!(%error, "cannot write the history; it will be incomplete");
-            self.file = None;
+            self.backlog.extend(line.expect("an entry is plain data"));
+            self.backlog.push(b'\n');
         }
+        self.flush();
         self.behind.get_or_insert_with(Instant::now);
     }
 
+    fn flush(&mut self) {
+        let Some(draft) = &mut self.draft else {
+            return;
+        };
+        if let Some(Err(error)) = draft.file.as_mut().map(|it| it.write_all(&self.backlog)) {
+            tracing::warn!(%error, "cannot write the history; it will be incomplete");
+            draft.file = None;
+        }
+        self.backlog.clear();
+    }
+
     /// Uploads it to the object store periodically, for readers and for a successor on another
-    /// host.
-    pub(crate) fn on_timeout(&mut self) {
+    /// host. Retries a failed opening at the same interval.
+    pub(crate) async fn on_timeout(&mut self) {
+        if self.opening.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.finish_opening().await;
+        }
         let is_late = self
             .behind
             .is_some_and(|since| since.elapsed() >= limits::HISTORY_EVERY);
         let is_busy = self.delivery.as_ref().is_some_and(|d| !d.is_finished());
-        if !is_late || is_busy || self.storage.directory().is_some() {
+        if !is_late || is_busy || self.opening.is_some() || self.storage.directory().is_some() {
             return;
         }
+        let Some(draft) = &self.draft else {
+            self.behind = Some(Instant::now());
+            return self.begin_opening();
+        };
         self.behind = None;
-        let (storage, path) = (Arc::clone(&self.storage), self.path.clone());
-        let [name, _] = self.names;
+        let (storage, path) = (Arc::clone(&self.storage), draft.path.clone());
+        let [name, _] = draft.names;
         self.delivery = Some(tokio::task::spawn_blocking(move || {
             deliver(&*storage, name, &path);
         }));
@@ -120,6 +160,11 @@ impl History {
 
     /// Completes the history, and stores it in the output with its timeline.
     pub(crate) async fn close(mut self, how: String, is_published: bool) {
+        self.finish_opening().await;
+        if self.draft.is_none() {
+            self.begin_opening();
+            self.finish_opening().await;
+        }
         self.add(What::Ended(how));
         if let Some(delivery) = self.delivery.take()
             && let Err(error) = delivery.await
@@ -127,18 +172,8 @@ impl History {
             tracing::warn!(%error, "cannot upload the history");
         }
         let closed = tokio::task::spawn_blocking(move || {
-            let [history, timeline] = self.names;
-            deliver(&*self.storage, history, &self.path);
-            let picture = self.storage.draft(timeline, &self.scratch);
-            match timeline::draw(&self.path, &picture) {
-                Ok(()) => deliver(&*self.storage, timeline, &picture),
-                Err(error) => tracing::warn!("no timeline: {}", error.line()),
-            }
-            if is_published
-                && history == publish::PENDING_HISTORY
-                && let Err(error) = publish::promote_diagnostics(&*self.storage)
-            {
-                tracing::warn!(%error, "cannot replace the earlier job's history");
+            if let Some(draft) = &self.draft {
+                self.store(draft, is_published);
             }
             match fs::remove_dir_all(&self.scratch) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -149,6 +184,22 @@ impl History {
         });
         if let Err(error) = closed.await {
             tracing::warn!(%error, "cannot finalize the history");
+        }
+    }
+
+    fn store(&self, draft: &Draft, is_published: bool) {
+        let [history, timeline] = draft.names;
+        deliver(&*self.storage, history, &draft.path);
+        let picture = self.storage.draft(timeline, &self.scratch);
+        match timeline::draw(&draft.path, &picture) {
+            Ok(()) => deliver(&*self.storage, timeline, &picture),
+            Err(error) => tracing::warn!("no timeline: {}", error.line()),
+        }
+        if is_published
+            && history == publish::PENDING_HISTORY
+            && let Err(error) = publish::promote_diagnostics(&*self.storage)
+        {
+            tracing::warn!(%error, "cannot replace the earlier job's history");
         }
     }
 }
@@ -163,8 +214,11 @@ fn open_at_end(
     if path.starts_with(scratch) && !path.exists() {
         fs::create_dir_all(scratch).context(failed())?;
         if let Some(mut earlier) = storage.open(name)? {
-            let mut file = File::create(path).context(failed())?;
+            // A download that breaks off must not pass for the draft at the next attempt.
+            let part = path.with_added_extension("part");
+            let mut file = File::create(&part).context(failed())?;
             io::copy(&mut earlier, &mut file).context(failed())?;
+            fs::rename(part, path).context(failed())?;
         }
     }
     let opened = OpenOptions::new().create(true).append(true).open(path);

@@ -173,12 +173,34 @@ fn log_key(id: &str, seq: u64) -> String {
     format!("mr/log/{id}/{seq:012}")
 }
 
+/// The likely remedy for a job that cannot be stored.
+pub(super) fn persist_hint(splits: usize) -> String {
+    /// Fewer splits take less than 1 MiB in the store.
+    const MANY_SPLITS: usize = 2_000;
+    let space = "free some space for the coordinator's state: `run` keeps it in --dir, by default \
+                 in the output directory, and `coordinator` in --store";
+    if splits < MANY_SPLITS {
+        return space.to_owned();
+    }
+    format!("make fewer splits with a larger --split-size, or {space}")
+}
+
 #[cfg(test)]
 mod tests {
     use mapreduce_core::Job;
     use stdx::Instant;
 
     use super::*;
+
+    #[test]
+    fn only_a_job_with_many_splits_is_told_to_make_fewer() {
+        let small = persist_hint(2);
+        assert!(
+            small.contains("--dir") && !small.contains("--split-size"),
+            "{small}"
+        );
+        assert!(persist_hint(100_000).contains("--split-size"));
+    }
 
     /// The state that commit `fc7205b` stored for a job with three maps, one of them done.
     #[test]

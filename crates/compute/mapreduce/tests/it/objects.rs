@@ -326,3 +326,24 @@ fn a_job_writes_neither_to_another_bucket_nor_over_its_input() {
     let text = failed(&lab.run("words", &["--input", OUTPUT, "--overwrite"]));
     assert!(text.contains("is in the output"), "{text}");
 }
+
+#[test]
+fn a_store_that_hangs_at_the_end_of_a_job_does_not_block_the_coordinator() {
+    let trap = Trap::new("timeline.svg");
+    let gate = Arc::clone(&trap);
+    let store = Store::start(move |request| {
+        gate.pass(request);
+        true
+    });
+    let lab = Lab::new(1).on_store(OUTPUT, store.environment());
+    let cluster = Cluster::new(&lab);
+    let _worker = cluster.worker();
+    let job = cluster.submit(&[]);
+    trap.wait();
+    // A blocked coordinator would answer only after it has given up on the store.
+    let listed = cluster.ask(&["list"]);
+    assert!(listed.contains("running"), "{listed}");
+    trap.release();
+    cluster.wait(&job);
+    assert!(store.get("lab/out/_kontiki/timeline.svg").is_some());
+}

@@ -1,0 +1,100 @@
+//! The work in a job's output store when the job ends. It runs beside the event loop, because that
+//! store may not answer.
+
+use std::time::Duration;
+
+use mapreduce_core::Outcome;
+use mapreduce_data::storage;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use crate::coordinator::driver::Input;
+use crate::coordinator::history::History;
+use crate::coordinator::publish;
+use crate::error::Error;
+use crate::limits;
+use crate::spec::{JobRequest, JobSpec};
+use crate::wire::v1::SideFile;
+
+/// The event loop waits this long to learn whether a job that was just planned holds its claim.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Submission = (
+    JobRequest,
+    Vec<SideFile>,
+    oneshot::Sender<Result<String, Error>>,
+);
+
+/// A job that has ended, and still works in its output.
+#[derive(Debug)]
+pub(super) struct Closing {
+    pub(super) output: String,
+    /// Jobs for the same output. The cleanup would remove their claims.
+    pub(super) waiting: Vec<Submission>,
+}
+
+/// Stores the history of a job that has run, cleans up after a failure, and reports
+/// [`Input::Closed`].
+pub(super) fn close(
+    spec: JobSpec,
+    history: Option<History>,
+    outcome: Outcome,
+    inputs: mpsc::Sender<Input>,
+) -> Closing {
+    let (output, waiting) = (spec.request.output.clone(), Vec::new());
+    let words = match &outcome {
+        Outcome::Succeeded => "succeeded".to_owned(),
+        Outcome::Failed(error) => format!("failed: {error}"),
+    };
+    let is_failed = matches!(outcome, Outcome::Failed(_));
+    tokio::spawn(async move {
+        let last_words = async {
+            if let Some(history) = history {
+                history.close(words, !is_failed).await;
+            }
+            if is_failed {
+                give_back(&spec).await;
+            }
+        };
+        // An unavailable object store must not keep the job from finishing.
+        if timeout(limits::LAST_WORDS, last_words).await.is_err() {
+            tracing::warn!("the output store timed out; temporary files may remain");
+        }
+        let job = spec.id;
+        let _gone = inputs.send(Input::Closed { job, outcome }).await;
+    });
+    Closing { output, waiting }
+}
+
+/// Whether a job is known to hold the claim on its output.
+pub(super) async fn has_claim(spec: &JobSpec) -> bool {
+    let output = spec.request.output.clone();
+    let read = move || publish::claimant(&*storage::open(&output)?);
+    let read = timeout(CLAIM_TIMEOUT, tokio::task::spawn_blocking(read)).await;
+    let Ok(Ok(Ok(claimant))) = read else {
+        tracing::warn!(
+            "cannot read the claim on {}: its earlier job keeps running",
+            spec.request.output
+        );
+        return false;
+    };
+    claimant.is_some_and(|it| it == spec.id)
+}
+
+/// Releases a job's claim on an output that it will not publish.
+pub(super) async fn give_back(spec: &JobSpec) {
+    let (job, output) = (spec.id.clone(), spec.request.output.clone());
+    let released = tokio::task::spawn_blocking(move || {
+        let storage = storage::open(&output)?;
+        // Another job may have claimed the output, and then owns the attempt files.
+        if publish::claimant(&*storage)?.is_some_and(|claimant| claimant != job) {
+            return Ok(());
+        }
+        publish::release(&*storage)
+    });
+    match released.await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "cannot remove attempt files"),
+        Err(error) => tracing::warn!(%error, "cannot remove attempt files"),
+    }
+}
