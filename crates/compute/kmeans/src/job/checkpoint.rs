@@ -22,6 +22,8 @@ const VERSION: u32 = 1;
 const PAUSE_PER_SAVE: u32 = 20;
 /// The time before the first save, and the most work that is ever left unsaved after an iteration.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// Replaces the second of these after a failed save.
+const FAILURE_PAUSE_MAX: Duration = Duration::from_mins(5);
 
 /// Where a job saves its progress: a file in its output directory or object store prefix.
 #[derive(Clone, Debug)]
@@ -135,12 +137,20 @@ impl Saver {
             run,
         };
         let json = serde_json::to_vec(&saved).expect("a checkpoint is plain data");
-        if let Err(error) = self.checkpoint.0.replace(FILE, &json)
+        let written = self.checkpoint.0.replace(FILE, &json);
+        let pause = started.elapsed() * PAUSE_PER_SAVE;
+        // A store that is down takes seconds of retries to fail.
+        let pause_max = if written.is_ok() {
+            PAUSE.1
+        } else {
+            FAILURE_PAUSE_MAX
+        };
+        self.due = Instant::now() + pause.min(pause_max);
+        if let Err(error) = written
             && !std::mem::replace(&mut self.has_warned, true)
         {
             tracing::warn!(%error, "cannot write a checkpoint");
         }
-        self.due = Instant::now() + (started.elapsed() * PAUSE_PER_SAVE).min(PAUSE.1);
     }
 }
 
