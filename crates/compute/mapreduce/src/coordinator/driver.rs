@@ -238,7 +238,7 @@ impl Driver {
                 return self.finish(&spec.id, outcome).await;
             }
         };
-        let mut history = History::open(Arc::clone(&storage), self.scratch.join(&spec.id)).await;
+        let mut history = History::open(&spec.id, Arc::clone(&storage), &self.scratch).await;
         history.add(What::Opened(job.epoch().0));
         let mut running = Running {
             spec,

@@ -47,6 +47,7 @@ const BACKLOG_BYTES_MAX: usize = 16 << 20;
 /// The history of a running job. No method but `close` waits for an object store.
 #[derive(Debug)]
 pub(crate) struct History {
+    job: String,
     storage: Arc<dyn Storage>,
     scratch: PathBuf,
     draft: Option<Draft>,
@@ -71,10 +72,11 @@ struct Draft {
 
 impl History {
     /// Opens the history, appending to that of an earlier coordinator.
-    pub(crate) async fn open(storage: Arc<dyn Storage>, scratch: PathBuf) -> Self {
+    pub(crate) async fn open(job: &str, storage: Arc<dyn Storage>, scratch: &Path) -> Self {
         let mut history = Self {
+            job: job.to_owned(),
             storage,
-            scratch,
+            scratch: scratch.join(job),
             draft: None,
             opening: None,
             backlog: Vec::new(),
@@ -152,9 +154,11 @@ impl History {
         };
         self.behind = None;
         let (storage, path) = (Arc::clone(&self.storage), draft.path.clone());
-        let [name, _] = draft.names;
+        let ([name, _], job) = (draft.names, self.job.clone());
         self.delivery = Some(tokio::task::spawn_blocking(move || {
-            deliver(&*storage, name, &path);
+            if !is_superseded(&*storage, &job) {
+                deliver(&*storage, name, &path);
+            }
         }));
     }
 
@@ -172,7 +176,9 @@ impl History {
             tracing::warn!(%error, "cannot upload the history");
         }
         let closed = tokio::task::spawn_blocking(move || {
-            if let Some(draft) = &self.draft {
+            if let Some(draft) = &self.draft
+                && !is_superseded(&*self.storage, &self.job)
+            {
                 self.store(draft, is_published);
             }
             match fs::remove_dir_all(&self.scratch) {
@@ -202,6 +208,11 @@ impl History {
             tracing::warn!(%error, "cannot replace the earlier job's history");
         }
     }
+}
+
+/// Whether another job is known to have claimed the output, whose history is then that job's.
+fn is_superseded(storage: &dyn Storage, job: &str) -> bool {
+    matches!(publish::claimant(storage), Ok(Some(claimant)) if claimant != job)
 }
 
 fn open_at_end(

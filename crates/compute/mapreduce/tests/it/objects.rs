@@ -347,3 +347,25 @@ fn a_store_that_hangs_at_the_end_of_a_job_does_not_block_the_coordinator() {
     cluster.wait(&job);
     assert!(store.get("lab/out/_kontiki/timeline.svg").is_some());
 }
+
+#[test]
+fn a_superseded_job_leaves_no_history_in_the_store() {
+    let store = Store::start(|_| true);
+    let lab = Lab::new(1).on_store(OUTPUT, store.environment());
+    let cluster = Cluster::new(&lab);
+    let first = cluster.submit(&[]);
+    let second = cluster.submit(&["--overwrite"]);
+    eventually("the first job has ended", || {
+        let listed = cluster.ask(&["list"]);
+        listed
+            .lines()
+            .any(|it| it.contains(&first) && it.contains("failed"))
+    });
+    let history = store
+        .get("lab/out/_kontiki/history.jsonl")
+        .unwrap_or_default();
+    assert!(!String::from_utf8_lossy(&history).contains("took over"));
+    let _worker = cluster.worker();
+    cluster.wait(&second);
+    assert!(!cluster.logs(&second).contains("took over"));
+}
