@@ -250,6 +250,25 @@ pub(crate) fn find(storage: &dyn Storage, scratch: &Path) -> Result<Vec<Entry>, 
     if path.exists() {
         return read(&path).context(format!("cannot read {}", path.display()));
     }
+    stored(storage, name)
+}
+
+/// Reads the history of a job after which another has used the output. It is kept until that one
+/// replaces the results.
+pub(crate) fn find_earlier(
+    storage: &dyn Storage,
+    job: &str,
+    later: &str,
+) -> Result<Vec<Entry>, Error> {
+    if publish::publisher(storage)?.as_deref() == Some(job) {
+        return stored(storage, publish::HISTORY);
+    }
+    let output = storage.location();
+    let what = format!("job {later} has reused the output {output} of job {job}");
+    Err(Error::new(what).hint("an output keeps the histories of its results and of its latest job"))
+}
+
+fn stored(storage: &dyn Storage, name: &str) -> Result<Vec<Entry>, Error> {
     let location = storage.location();
     let missing = || Error::new(format!("{location} has no history"));
     let file = storage.open(name)?.ok_or_else(missing)?;

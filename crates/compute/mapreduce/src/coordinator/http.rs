@@ -60,12 +60,15 @@ impl Pages {
             return Err(Refusal::not_found("the job has not started"));
         }
         // The history is stored with the output.
-        if (jobs[..at].iter()).any(|later| later.summary.output == summary.output) {
-            return Err(Refusal::not_found("a later job has used the same output"));
-        }
+        let later = (jobs[..at].iter()).find(|later| later.summary.output == summary.output);
+        let later = later.map(|later| later.summary.id.clone());
         let scratch = self.scratch.join(&summary.id);
         let drawn = tokio::task::spawn_blocking(move || {
-            let entries = history::find(&*storage::open(&summary.output)?, &scratch)?;
+            let storage = storage::open(&summary.output)?;
+            let entries = match later {
+                Some(later) => history::find_earlier(&*storage, &summary.id, &later)?,
+                None => history::find(&*storage, &scratch)?,
+            };
             let is_running = matches!(summary.state, State::Running);
             Ok::<_, Error>(timeline::to_json(&entries, is_running))
         });

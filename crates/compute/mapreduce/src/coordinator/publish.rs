@@ -290,7 +290,7 @@ fn has_manifest(storage: &dyn Storage) -> Result<bool, StorageError> {
 }
 
 /// The job whose manifest is here. A damaged manifest has none, and can be overwritten.
-fn publisher(storage: &dyn Storage) -> Result<Option<String>, StorageError> {
+pub(crate) fn publisher(storage: &dyn Storage) -> Result<Option<String>, StorageError> {
     let found = read(storage, MANIFEST)?;
     let manifest = found.and_then(|json| serde_json::from_slice::<Manifest>(&json).ok());
     Ok(manifest.map(|manifest| manifest.job))

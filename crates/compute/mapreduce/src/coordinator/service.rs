@@ -228,22 +228,16 @@ impl Coordinator for Service {
         let (reply, answer) = oneshot::channel();
         let all = self.ask(Input::List(reply), answer).await?;
         let (job, output) = (own.id, own.output);
-        // An output keeps the history of its latest job only.
-        let mut sharing = all.iter().filter(|it| it.output == output);
-        if let Some(later) = sharing.find(|it| it.submitted_ms > own.submitted_ms) {
-            let what = format!(
-                "job {} has reused the output {output} of job {job}",
-                later.id
-            );
-            return Err(status_of(
-                &Error::new(what).hint("an output keeps only its latest history"),
-            ));
-        }
-        let scratch = self.scratch.join(job);
+        let mut sharing = all.into_iter().filter(|it| it.output == output);
+        let later = sharing.find(|it| it.submitted_ms > own.submitted_ms);
+        let scratch = self.scratch.join(&job);
         let (sender, receiver) = mpsc::channel(limits::CHUNKS_MAX);
         tokio::task::spawn_blocking(move || {
             let storage = storage::open(&output).map_err(Error::from);
-            let found = storage.and_then(|storage| history::find(&*storage, &scratch));
+            let found = storage.and_then(|storage| match later {
+                Some(later) => history::find_earlier(&*storage, &job, &later.id),
+                None => history::find(&*storage, &scratch),
+            });
             let entries = match found {
                 Ok(entries) => entries,
                 Err(error) => {

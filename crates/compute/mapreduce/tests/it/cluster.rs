@@ -116,3 +116,24 @@ fn a_job_whose_output_is_taken_over_ends_and_names_the_other() {
     cluster.wait(&second);
     assert_eq!(lab.lines(), lab.expected_words());
 }
+
+#[test]
+fn a_job_keeps_its_history_until_another_replaces_its_results() {
+    let lab = Lab::new(1);
+    let cluster = Cluster::new(&lab);
+    let worker = cluster.worker();
+    let first = cluster.submit(&[]);
+    cluster.wait(&first);
+    let history = cluster.logs(&first);
+    drop(worker);
+    let killed = cluster.submit(&["--overwrite"]);
+    cluster.ask(&["kill", &killed]);
+    assert_eq!(cluster.logs(&first), history);
+
+    let _worker = cluster.worker();
+    cluster.wait(&cluster.submit(&["--overwrite"]));
+    let mut command = lab.program();
+    command.args(["logs", &first, "--coordinator", &cluster.address]);
+    let said = String::from_utf8(command.output().unwrap().stderr).unwrap();
+    assert!(said.contains("has reused the output"), "{said}");
+}
