@@ -17,7 +17,7 @@ use stdx::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::coordinator::ending::{self, Closing, give_back, has_claim};
+use crate::coordinator::ending::{self, Submission, give_back, has_claim};
 use crate::coordinator::history::{History, What};
 use crate::coordinator::peer::{self, Peer, ToWorkerSender};
 use crate::coordinator::plan;
@@ -122,7 +122,10 @@ pub(crate) struct Driver {
     jobs: BTreeMap<String, watch::Sender<Status>>,
     queue: VecDeque<String>,
     running: BTreeMap<String, Running>,
-    closing: BTreeMap<String, Closing>,
+    /// The output of each job that is publishing or cleaning up.
+    closing: BTreeMap<String, String>,
+    /// Submissions for those outputs. The earlier job would remove their claims.
+    waiting: Vec<Submission>,
 }
 
 impl Driver {
@@ -148,6 +151,7 @@ impl Driver {
             queue: VecDeque::new(),
             running: BTreeMap::new(),
             closing: BTreeMap::new(),
+            waiting: Vec::new(),
         };
         let mut summaries = persisted.summaries().await?;
         summaries.sort_by_key(|summary| (summary.submitted_ms, summary.id.clone()));
@@ -448,18 +452,13 @@ impl Driver {
             let _gone = reply.send(Ok(id.clone()));
             return;
         }
-        let waiting: usize = self.closing.values().map(|it| it.waiting.len()).sum();
-        if self.queue.len() + waiting >= limits::QUEUE_MAX {
+        if self.queue.len() + self.waiting.len() >= limits::QUEUE_MAX {
             let error = Error::new("the job queue is full").hint("submit it again later");
             let _gone = reply.send(Err(error));
             return;
         }
-        if let Some(earlier) = self
-            .closing
-            .values_mut()
-            .find(|it| it.output == request.output)
-        {
-            return earlier.waiting.push((request, files, reply));
+        if self.closing.values().any(|it| *it == request.output) {
+            return self.waiting.push((request, files, reply));
         }
         let registry = Arc::clone(&self.registry);
         let inputs = self.inputs.clone();
@@ -543,8 +542,9 @@ impl Driver {
             // No journal has this kill, so store it before the claim is released.
             self.store_end(id, outcome.clone()).await?;
             self.queue.remove(at);
-            let closing = ending::close(spec, None, outcome, self.inputs.clone());
-            self.closing.insert(id.to_owned(), closing);
+            self.closing
+                .insert(id.to_owned(), spec.request.output.clone());
+            ending::close(spec, None, outcome, self.inputs.clone());
             return Ok(());
         }
         Err(if self.jobs.contains_key(id) {
@@ -574,7 +574,11 @@ impl Driver {
                     Action::Journal { seq, batch } => {
                         running.journal(self.persisted.clone(), self.inputs.clone(), seq, batch);
                     }
-                    Action::Publish(receipt) => running.publish(self.inputs.clone(), *receipt),
+                    Action::Publish(receipt) => {
+                        self.closing
+                            .insert(id.clone(), running.spec.request.output.clone());
+                        running.publish(self.inputs.clone(), *receipt);
+                    }
                     Action::Remove { attempt, task } => running.remove(attempt, task),
                     Action::Tell(event) => {
                         tracing::debug!(?event, job = id, "job");
@@ -596,8 +600,9 @@ impl Driver {
         for peer in self.peers.values_mut() {
             peer.held.remove(id);
         }
-        let closing = ending::close(spec, Some(history), outcome, self.inputs.clone());
-        self.closing.insert(id.to_owned(), closing);
+        self.closing
+            .insert(id.to_owned(), spec.request.output.clone());
+        ending::close(spec, Some(history), outcome, self.inputs.clone());
     }
 
     async fn on_closed(&mut self, id: &str, outcome: Outcome) -> Result<(), Error> {
@@ -609,8 +614,8 @@ impl Driver {
         for peer in self.peers.values_mut() {
             peer.held.remove(id);
         }
-        let waiting = self.closing.remove(id).map(|it| it.waiting);
-        for (request, files, reply) in waiting.unwrap_or_default() {
+        self.closing.remove(id);
+        for (request, files, reply) in std::mem::take(&mut self.waiting) {
             self.plan(request, files, reply);
         }
         Ok(())

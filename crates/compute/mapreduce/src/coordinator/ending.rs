@@ -19,19 +19,11 @@ use crate::wire::v1::SideFile;
 /// The event loop waits this long to learn whether a job that was just planned holds its claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
-type Submission = (
+pub(super) type Submission = (
     JobRequest,
     Vec<SideFile>,
     oneshot::Sender<Result<String, Error>>,
 );
-
-/// A job that has ended, and still works in its output.
-#[derive(Debug)]
-pub(super) struct Closing {
-    pub(super) output: String,
-    /// Jobs for the same output. The cleanup would remove their claims.
-    pub(super) waiting: Vec<Submission>,
-}
 
 /// Stores the history of a job that has run, cleans up after a failure, and reports
 /// [`Input::Closed`].
@@ -40,8 +32,7 @@ pub(super) fn close(
     history: Option<History>,
     outcome: Outcome,
     inputs: mpsc::Sender<Input>,
-) -> Closing {
-    let (output, waiting) = (spec.request.output.clone(), Vec::new());
+) {
     let words = match &outcome {
         Outcome::Succeeded => "succeeded".to_owned(),
         Outcome::Failed(error) => format!("failed: {error}"),
@@ -63,7 +54,6 @@ pub(super) fn close(
         let job = spec.id;
         let _gone = inputs.send(Input::Closed { job, outcome }).await;
     });
-    Closing { output, waiting }
 }
 
 /// Whether a job is known to hold the claim on its output.
