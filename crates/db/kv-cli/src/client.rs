@@ -48,6 +48,16 @@ impl ClientArgs {
         self.connect_with(|options| options)
     }
 
+    /// A client of this address instead of `--endpoint`.
+    pub(crate) fn connect_to(&self, address: &str) -> Result<Client> {
+        let endpoint = vec![address.to_owned()];
+        Self {
+            endpoint,
+            ..self.clone()
+        }
+        .connect()
+    }
+
     /// Connects with modified options.
     pub(crate) fn connect_with(&self, change: impl FnOnce(Options) -> Options) -> Result<Client> {
         let timeout = Duration::try_from_secs_f64(self.timeout).with_context(|| {

@@ -315,8 +315,12 @@ impl Cluster {
             zone.push(member.node_id);
         }
         if !answers {
+            let other = self.nodes.iter().find(|it| it.address == member.address);
             let reason = failures.get(&member.address).map_or_else(
-                || "its address is not known".to_owned(),
+                || match other {
+                    Some(other) => format!("node {} answers at its address", other.id),
+                    None => "its address is not known".to_owned(),
+                },
                 |failed| match &*failed.reason {
                     "BEHIND" => format!("{failed} (it runs, but has no contact with a leader)"),
                     _ => failed.to_string(),

@@ -100,6 +100,12 @@ fn a_node_that_still_runs_is_not_replaced_by_one_elsewhere() {
     let refused = command(&cluster, &["member", "replace", "3", &elsewhere]);
     let errors = String::from_utf8_lossy(&refused.stderr);
     assert!(errors.contains("node 3 is still running at"), "{errors}");
+
+    let (_, address) = errors.split_once("running at ").unwrap();
+    let address = address.split_whitespace().next().unwrap();
+    let refused = command(&cluster, &["member", "replace", "2", address]);
+    let errors = String::from_utf8_lossy(&refused.stderr);
+    assert!(errors.contains("node 3 is running at"), "{errors}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use cli_base::{note, say};
 use kv::client::shard_change::Change;
-use kv::client::{Client, Options, Outcome, StatusResponse};
+use kv::client::{Client, Outcome, StatusResponse};
 use kv::config::is_address;
 use kv_proto::admin::v1::Member;
 use kv_proto::shard::v1 as pb;
@@ -59,6 +59,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
             format!("name one: `kontiki member replace {id} HOST:PORT`")
         ));
     };
+    check_free(&args.client, &status, id, &address).await?;
     if let Some(member) = member {
         if member.address != address && is_address(&member.address) {
             check_stopped(&args.client, member).await?;
@@ -97,19 +98,37 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
 
 /// An old process would connect first, and become the member again in place of the new one.
 async fn check_stopped(args: &ClientArgs, old: &Member) -> Result<()> {
-    let addresses = vec![old.address.clone()];
-    let client = args.connect_with(|options| Options {
-        addresses,
-        ..options
-    })?;
-    let mut answers = client.status_of_all().await.into_iter();
-    if answers.any(|(_, it)| it.is_ok_and(|it| it.node_id == old.node_id)) {
+    if is_running(args, old).await? {
         bail!(Hint::new(
             format!("node {} is still running at {}", old.node_id, old.address),
             "stop it first, and keep it from starting again"
         ));
     }
     Ok(())
+}
+
+/// Refuses the address of another member that runs. That of a stopped one may be taken over.
+async fn check_free(
+    args: &ClientArgs,
+    status: &StatusResponse,
+    id: u64,
+    address: &str,
+) -> Result<()> {
+    for other in &status.members {
+        if other.node_id != id && other.address == address && is_running(args, other).await? {
+            bail!(Hint::new(
+                format!("node {} is running at {address}", other.node_id),
+                format!("give node {id} an address of its own")
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn is_running(args: &ClientArgs, member: &Member) -> Result<bool> {
+    let client = args.connect_to(&member.address)?;
+    let mut answers = client.status_of_all().await.into_iter();
+    Ok(answers.any(|(_, it)| it.is_ok_and(|it| it.node_id == member.node_id)))
 }
 
 /// The leader would refuse the removal too, but only after the node's replicas were told to move.

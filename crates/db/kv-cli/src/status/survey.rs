@@ -90,11 +90,7 @@ impl Survey {
         if let Some(client) = self.clients.get(&address) {
             return Ok(client.clone());
         }
-        let args = ClientArgs {
-            endpoint: vec![address.clone()],
-            ..self.args.clone()
-        };
-        let client = args.connect()?;
+        let client = self.args.connect_to(&address)?;
         self.clients.insert(address, client.clone());
         Ok(client)
     }
