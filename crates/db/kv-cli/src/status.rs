@@ -157,10 +157,10 @@ pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
 async fn collect(args: &ClientArgs) -> Result<Cluster> {
     let Answers { statuses, failures } = Survey::new(args.clone()).ask().await?;
     let mut cluster = summarise(&statuses, &failures);
-    if cluster.leader != 0 {
+    if let Some((leader, _)) = statuses.get(&cluster.leader) {
         // The leader may have failed since, or run a release without sharding. The rest is still
         // worth showing.
-        let groups = committed(args.connect()?.shards(None).await);
+        let groups = committed(args.connect_to(leader)?.shards(None).await);
         if let Ok(groups) = groups {
             let shown = shard::Shown::new(&groups);
             cluster = Cluster {
