@@ -2,7 +2,7 @@
 //! counters come from the process's recorder.
 
 use kv_node::exposition::Exposition;
-use kv_node::node::{LineStatus, NodeStatus};
+use kv_node::node::{LineStatus, NodeStatus, Role};
 use kv_node::shards::Health;
 use kv_node::visitors::{Door, Doors, Visits};
 use listen::Tls;
@@ -229,7 +229,11 @@ fn node(status: &NodeStatus, policy: &str, text: &mut Exposition) {
         "gauge",
         "Entries that a member still lacks; known to the leader.",
     );
-    for member in &status.members {
+    for member in status
+        .members
+        .iter()
+        .filter(|_| status.role == Role::Leader)
+    {
         text.sample(
             name,
             &format!("peer=\"{}\"", member.node_id.get()),
