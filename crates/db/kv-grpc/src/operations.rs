@@ -290,8 +290,14 @@ pub(super) fn decode(operation: &Operation, reply: &Reply) -> Result<OperationRe
         (Operation::Txn(request), Reply::Transaction(done)) => {
             OperationResult::Txn(txn::answer(request, done))
         }
+        _ if terms(operation).once.is_some() => return Err(key_reused()),
         (_, other) => return Err(Status::internal(format!("unexpected reply {other:?}"))),
     })
+}
+
+/// The saved reply of an idempotency key is of another kind than the request.
+pub(super) fn key_reused() -> Status {
+    Status::invalid_argument("this idempotency key was used for a different request")
 }
 
 const fn swapped(stored: bool, version: u64) -> OperationResult {

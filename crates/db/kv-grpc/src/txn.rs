@@ -117,6 +117,7 @@ pub fn decode(request: &pb::TxnRequest, replies: Vec<Reply>) -> Result<pb::TxnRe
     match replies.into_iter().next() {
         Some(Reply::Transaction(done)) => Ok(answer(request, &done)),
         Some(Reply::Error(error)) => Err(status::of_reply(error)),
+        Some(_) if request.once.is_some() => Err(operations::key_reused()),
         _ => Err(Status::internal("a transaction's reply is missing")),
     }
 }
@@ -138,5 +139,23 @@ pub(super) fn answer(request: &pb::TxnRequest, done: &TransactionReply) -> pb::T
     pb::TxnResponse {
         succeeded: done.succeeded,
         results: results.collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_saved_reply_of_another_kind_is_the_clients_mistake() {
+        let request = pb::TxnRequest {
+            once: Some(pb::Once::default()),
+            ..pb::TxnRequest::default()
+        };
+        let refused = decode(&request, vec![Reply::Version(1)]).unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::InvalidArgument);
+        let operation = Operation::Txn(request);
+        let refused = operations::decode(&operation, &Reply::Version(1)).unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::InvalidArgument);
     }
 }
