@@ -89,7 +89,8 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
         return Err("ERR too many members for so long a key: split the command".into());
     }
     let view = call.keys.view();
-    if !may_exist(view, key)? || view.head(key).expiry.is_some() && !view.exists(key) {
+    let is_missing = !may_exist(view, key)? || view.head(key).expiry.is_some() && !view.exists(key);
+    if is_missing && is_in {
         call.keys.vacate(key);
     }
     let mut changed = 0;
@@ -97,7 +98,8 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
         changed += usize::from(call.keys.view().is_member(key, name) != is_in);
         call.keys.set_member(key, name, is_in);
     }
-    call.out.count(changed);
+    call.out
+        .count(if is_missing && !is_in { 0 } else { changed });
     Ok(())
 }
 

@@ -51,3 +51,20 @@ fn a_set_that_is_renewed_all_the_time_is_reclaimed_meanwhile() {
     eu.reclaim(2_000, 1_500);
     assert_eq!(eu.live_registers(), 0);
 }
+
+#[test]
+fn removing_from_an_expired_key_keeps_what_another_region_has_extended() {
+    for (create, query, expected) in [
+        ("SADD k a b", "SMEMBERS k", "[b]"),
+        ("SET k v", "GET k", "v"),
+        ("INCRBY k 7", "GET k", "7"),
+    ] {
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        eu.run(0, &format!("{create}; PEXPIRE k 5"));
+        heal(&mut [&mut eu, &mut us]);
+        us.run(3, "EXPIRE k 900");
+        assert_eq!(eu.run(10, "SREM k a; EXISTS k"), "0; 0");
+        heal(&mut [&mut eu, &mut us]);
+        assert_eq!([eu.run(20, query), us.run(20, query)], [expected; 2]);
+    }
+}

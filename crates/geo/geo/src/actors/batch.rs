@@ -137,6 +137,14 @@ impl Operation {
         }
     }
 
+    /// The key that it creates if that is missing.
+    pub(crate) fn creates(&self) -> Option<&[u8]> {
+        match self {
+            Self::Put(key, Some(_)) | Self::Add(key, _) | Self::Member(key, _, true) => Some(key),
+            _ => None,
+        }
+    }
+
     pub(crate) const fn writes(&self) -> bool {
         !matches!(
             self,

@@ -146,9 +146,7 @@ impl Query {
         }
         let wall = (self.wall)();
         for operation in operations {
-            if let Operation::Put(key, Some(_))
-            | Operation::Add(key, _)
-            | Operation::Member(key, ..) = operation
+            if let Some(key) = operation.creates()
                 && View::new(&self.replica, wall).has_stale_deadline(key)
                 && self.refusal(Mode::Write).is_none()
             {
