@@ -25,6 +25,7 @@ pub struct Keyspace<'a> {
     /// The changes that `staged` has. The others are values.
     staged_count: usize,
     bytes: usize,
+    is_catching_up: bool,
 }
 
 /// The batch is full, and a large set has been deleted only in part.
@@ -47,7 +48,14 @@ impl<'a> Keyspace<'a> {
             changes: WriteBuffer::new(),
             staged_count: 0,
             bytes: 0,
+            is_catching_up: false,
         }
+    }
+
+    /// While a region catches up after a restart, commands do not replace expired keys: another
+    /// region may have extended their deadlines.
+    pub const fn set_catching_up(&mut self, is_catching_up: bool) {
+        self.is_catching_up = is_catching_up;
     }
 
     /// The writes of this batch, in order.
@@ -129,6 +137,15 @@ impl<'a> Keyspace<'a> {
         if !self.renew(key) && self.view().head(key).expiry.is_some() {
             self.persist(key);
         }
+    }
+
+    /// As [`vacate`](Self::vacate), for a command. The error is its reply.
+    pub(crate) fn try_vacate(&mut self, key: &[u8]) -> Result<(), &'static str> {
+        if self.is_catching_up && self.view().is_expired(key) {
+            return Err("LOADING this region is catching up after a restart: try again");
+        }
+        self.vacate(key);
+        Ok(())
     }
 
     pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {

@@ -47,10 +47,10 @@ impl Service for Monitor {
             match self.health().await?.access {
                 Access::Loading => Err(Refusal::unavailable(Warning::Loading)),
                 Access::NameTaken => Err(Refusal::unavailable(Warning::NameTaken)),
-                Access::Full if self.disk.is_recent() => {
+                Access::CatchingUp | Access::Full if self.disk.is_recent() => {
                     Err(Refusal::unavailable("writes to the disk fail"))
                 }
-                Access::Full => Ok(()),
+                Access::CatchingUp | Access::Full => Ok(()),
             }
         })
     }

@@ -21,6 +21,9 @@ pub const CONTACT_WAIT: Duration = Duration::from_secs(5);
 /// How long such a region, or a new store, keeps tombstones for a region that may yet contact it.
 const TOMBSTONE_WAIT: Duration = Duration::from_mins(1);
 
+/// How long a restarted region waits to catch up with a peer that it hears from.
+const CATCH_UP_WAIT: Duration = Duration::from_mins(1);
+
 /// How long a rejection stays in effect. Its cause repeats every second while it lasts.
 const REJECTION_LASTS: Duration = Duration::from_secs(5);
 
@@ -42,6 +45,9 @@ pub enum Access {
     NameTaken,
     /// It is still loading the store, and cannot tell whether a missing key exists.
     Loading,
+    /// It has restarted, and may not know of extended deadlines. It serves everything except writes
+    /// that would replace an expired key.
+    CatchingUp,
     /// It serves reads and writes.
     #[default]
     Full,
@@ -61,6 +67,10 @@ pub(super) struct Membership {
     waits_until: Instant,
     /// The end of [`TOMBSTONE_WAIT`].
     pub(super) keeps_until: Instant,
+    /// It has restarted, and has neither caught up nor stopped waiting.
+    is_catching_up: bool,
+    /// The start of that wait. Loading a large store does not count.
+    first_tick: Option<Instant>,
     /// When a peer last rejected this region because its name is in use.
     pub(super) rejected_at: Option<Instant>,
     /// Senders whose packets were ignored, and when that last happened.
@@ -98,6 +108,7 @@ impl Region {
         } else {
             stored.min(Standing::Recovering)
         };
+        let may_be_behind = !self.is_solitary();
         let membership = &mut self.membership;
         membership.standing = membership.standing.min(standing);
         membership.recorded = stored;
@@ -112,6 +123,10 @@ impl Region {
             membership.access = Access::Loading;
         } else {
             membership.stage = Stage::Established;
+            if may_be_behind {
+                membership.access = Access::CatchingUp;
+                membership.is_catching_up = true;
+            }
         }
         if !membership.is_founder {
             self.record_standing(moment);
@@ -175,14 +190,29 @@ impl Region {
         self.record_standing(moment);
         let mut heard = self.peers.values().filter(|peer| peer.is_heard(moment.now));
         self.confirmed = self.membership.standing == Standing::Member && !heard.any(contests);
+        let is_catching_up = self.is_catching_up(moment.now);
         let access = match self.membership.standing {
             _ if is_rejected => Access::NameTaken,
             Standing::Joining => Access::Loading,
+            _ if is_catching_up => Access::CatchingUp,
             Standing::Recovering | Standing::Member => Access::Full,
         };
         if core::mem::replace(&mut self.membership.access, access) != access {
             self.ask_actors();
         }
+    }
+
+    /// Whether a restarted region still waits for the writes that it has missed.
+    fn is_catching_up(&mut self, now: Instant) -> bool {
+        if !self.membership.is_catching_up {
+            return false;
+        }
+        let waited = now.since(*self.membership.first_tick.get_or_insert(now));
+        let is_away = |peer: &Peer| waited >= CONTACT_WAIT && peer.heard_at.is_none();
+        let mut peers = self.peers.values();
+        let is_over = waited >= CATCH_UP_WAIT || peers.all(|it| self.has_met(it) || is_away(it));
+        self.membership.is_catching_up = !is_over;
+        !is_over
     }
 
     fn advance_joining(&mut self, has_met_all: bool) {

@@ -325,3 +325,32 @@ fn a_session_stops_waiting_for_a_write_only_once_it_is_lost() {
     forget(&mut world, "b", "c");
     assert!(is_served(&mut world));
 }
+
+#[test]
+fn a_restarted_region_catches_up_with_its_peers_or_stops_waiting_for_them() {
+    let mut world = store(&["eu", "us"]);
+    let access = |world: &World| world.pairs["us"].region.access();
+    for (is_healed, seconds) in [(true, 2), (false, 6)] {
+        world.is_cut = true;
+        let key = seconds.to_string();
+        world.put("eu", &key, Some("v"));
+        world.rejoin("us", &["eu"]);
+        world.run(SECOND);
+        assert_eq!(access(&world), Access::CatchingUp);
+        world.is_cut = !is_healed;
+        world.run(seconds * SECOND);
+        assert_eq!(access(&world), Access::Full);
+        assert_eq!(has(&world, "us", &key), is_healed);
+    }
+}
+
+#[test]
+fn meeting_one_peer_does_not_end_the_wait_for_another() {
+    let mut world = store(&["eu", "us", "asia"]);
+    world.pairs.remove("eu");
+    world.restart("us");
+    world.run(3 * SECOND);
+    assert_eq!(world.pairs["us"].region.access(), Access::CatchingUp);
+    world.run(3 * SECOND);
+    assert_eq!(world.pairs["us"].region.access(), Access::Full);
+}

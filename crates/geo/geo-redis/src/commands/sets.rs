@@ -91,7 +91,7 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
     let view = call.keys.view();
     let is_missing = !may_exist(view, key)? || view.head(key).expiry.is_some() && !view.exists(key);
     if is_missing && is_in {
-        call.keys.vacate(key);
+        call.keys.try_vacate(key)?;
     }
     let mut changed = 0;
     for name in arguments.rest(1) {

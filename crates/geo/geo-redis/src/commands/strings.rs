@@ -137,7 +137,7 @@ pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
         Content::Text(text) => parse_i64(text).ok_or(NOT_AN_INTEGER)?,
         Content::Number(number) => number,
         Content::Missing => {
-            call.keys.vacate(key);
+            call.keys.try_vacate(key)?;
             0
         }
     };

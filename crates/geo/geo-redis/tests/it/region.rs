@@ -17,6 +17,7 @@ pub(crate) struct Region {
     pub(crate) log: Vec<Change>,
     cursors: Cursors,
     reclaimer: Reclaimer,
+    pub(crate) is_catching_up: bool,
     session: Session,
 }
 
@@ -32,6 +33,7 @@ impl Region {
             log: Vec::new(),
             cursors: Cursors::default(),
             reclaimer: Reclaimer::new(life),
+            is_catching_up: false,
             session: Session::new(1, String::new(), login, Arc::default()),
         }
     }
@@ -40,6 +42,7 @@ impl Region {
     pub(crate) fn batch<T>(&mut self, ms: u64, run: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
         let (mut staged, wall_ms) = (Staged::new(), START_MS + ms);
         let mut keys = Keyspace::new(&mut self.replica, &mut staged, &mut self.cursors, wall_ms);
+        keys.set_catching_up(self.is_catching_up);
         let result = run(&mut keys);
         for change in keys.into_changes() {
             self.replica.commit(change.clone());

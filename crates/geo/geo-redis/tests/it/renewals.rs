@@ -68,3 +68,19 @@ fn removing_from_an_expired_key_keeps_what_another_region_has_extended() {
         assert_eq!([eu.run(20, query), us.run(20, query)], [expected; 2]);
     }
 }
+
+#[test]
+fn a_region_that_catches_up_replaces_no_expired_key() {
+    let (mut eu, mut us) = (Region::new(0), Region::new(1));
+    eu.run(0, "SADD s a; INCRBY n 100; PEXPIRE s 5; PEXPIRE n 5");
+    heal(&mut [&mut eu, &mut us]);
+    eu.run(3, "EXPIRE s 900; EXPIRE n 900");
+    us.is_catching_up = true;
+    for command in ["SADD s b", "INCR n"] {
+        let reply = us.run(10, command);
+        assert!(reply.starts_with("LOADING"), "{reply}");
+    }
+    assert_eq!(us.run(10, "SADD new a; INCR newer"), "1; 1");
+    heal(&mut [&mut eu, &mut us]);
+    assert_eq!(us.run(20, "SADD s b; SMEMBERS s; INCR n"), "1; [a b]; 101");
+}

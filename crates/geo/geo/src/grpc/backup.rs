@@ -26,7 +26,7 @@ pub(super) async fn start(
     match health.access {
         Access::Loading => return Err(status_of(&Refusal::Loading)),
         Access::NameTaken => return Err(status_of(&Refusal::NameTaken)),
-        Access::Full => {}
+        Access::CatchingUp | Access::Full => {}
     }
     let snapshot = hub.ask(HubMessage::Snapshot).await.map_err(gone)?;
     let encoder = Encoder::new(&health.status.region, snapshot);

@@ -68,6 +68,7 @@ impl Query {
             &mut nothing
         };
         let mut keys = Keyspace::new(&mut self.replica, staged, cursors, (self.wall)());
+        keys.set_catching_up(self.access == Access::CatchingUp);
         run(Some(&mut keys));
         let changes = keys.into_changes();
         self.served += changes.len();
@@ -213,7 +214,7 @@ impl Query {
         View::new(&self.replica, 0).has_expiries()
     }
 
-    fn is_expired(&self, key: &[u8]) -> bool {
+    pub(super) fn is_expired(&self, key: &[u8]) -> bool {
         self.has_expiries() && View::new(&self.replica, (self.wall)()).is_expired(key)
     }
 }

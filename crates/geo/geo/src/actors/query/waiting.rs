@@ -90,7 +90,7 @@ impl Query {
             Operation::Get(name) => self.replica.row(name).is_none(),
             other => !other.writes(),
         };
-        if self.access != Access::Full
+        if self.access < Access::CatchingUp
             && call.is_remote
             && (key.is_some() || operations.iter().any(needs_all))
         {
@@ -98,6 +98,11 @@ impl Query {
                 Access::NameTaken => (Refusal::NameTaken, Duration::ZERO),
                 _ => (Refusal::Loading, WAIT_TIMEOUT),
             });
+        }
+        if self.access == Access::CatchingUp
+            && (operations.iter().filter_map(Operation::creates)).any(|key| self.is_expired(key))
+        {
+            return Some((Refusal::Loading, WAIT_TIMEOUT));
         }
         if key.is_some_and(|key| self.keys_in_flight.contains(key)) {
             return Some((Refusal::Unknown, WAIT_TIMEOUT));
