@@ -5,6 +5,8 @@
 //! so they lose against any write that it has not seen. They have an origin of their own, because
 //! the timestamps of one origin must increase.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use geo_core::{
     Change, Clock, CounterPart, Entry, Key, Life, Origin, Space, Stamp, Time, member, split_name,
@@ -12,7 +14,7 @@ use geo_core::{
 
 use crate::keyspace::Keyspace;
 use crate::renewal::{RENEWAL_PREFIX, marked_key};
-use crate::view::{EXPIRY_PREFIX, View, expiry_name};
+use crate::view::{Cell, EXPIRY_PREFIX, View, expiry_name};
 
 /// Registers of each kind that one step examines.
 const STEP_KEYS: usize = 1_024;
@@ -33,6 +35,26 @@ pub struct Reclaimer {
     after_expiry: Option<Bytes>,
     after_renewal: Option<Bytes>,
     after_counter: Option<Bytes>,
+    positions: Positions,
+}
+
+/// The last member that a step has deleted from each large set, by the set's expiry record or
+/// renewal marker. The next step starts there, and does not pass the tombstones again.
+#[derive(Clone, Debug, Default)]
+struct Positions(BTreeMap<Bytes, Bytes>);
+
+impl Positions {
+    /// Records where a step has stopped, unless it has reached the end of the set.
+    fn record(&mut self, record: &Bytes, members: &[Cell<'_>]) {
+        if let Some(last) = members.get(STEP_MEMBERS - 1) {
+            // A set that is deleted meanwhile leaves its position behind.
+            if self.0.len() >= STEP_KEYS {
+                self.0.clear();
+            }
+            self.0
+                .insert(record.clone(), Bytes::copy_from_slice(last.name));
+        }
+    }
 }
 
 /// The result of one step.
@@ -58,6 +80,7 @@ impl Reclaimer {
             after_expiry: None,
             after_renewal: None,
             after_counter: None,
+            positions: Positions::default(),
         }
     }
 
@@ -77,7 +100,7 @@ impl Reclaimer {
                 break;
             }
             let key = &name[EXPIRY_PREFIX.len()..];
-            let (victims, is_expired) = expired(keys.view(), key, horizon);
+            let (victims, is_expired) = expired(keys.view(), key, horizon, &mut self.positions);
             if is_expired {
                 keys.reset_counter(key);
                 progress.expired += 1;
@@ -87,7 +110,7 @@ impl Reclaimer {
         let after = &mut self.after_renewal;
         for marker in page(keys.view(), Space::Wish, RENEWAL_PREFIX, after) {
             if !keys.is_full() {
-                let victims = renewed(keys.view(), marker, horizon);
+                let victims = renewed(keys.view(), marker, horizon, &mut self.positions);
                 deleted += self.delete(keys, victims, horizon_ms);
             }
         }
@@ -140,7 +163,12 @@ fn page(
 
 /// The reclaimable registers of a key with an expiry record, and whether deleting them completes
 /// the removal of an expired key.
-fn expired(view: View<'_>, key: &[u8], horizon: Time) -> (Vec<Victim>, bool) {
+fn expired(
+    view: View<'_>,
+    key: &[u8],
+    horizon: Time,
+    positions: &mut Positions,
+) -> (Vec<Victim>, bool) {
     let is_old = |time: Time| time < horizon;
     let head = view.head(key);
     if !head.expiry.is_some_and(|it| is_old(it.time)) {
@@ -154,12 +182,18 @@ fn expired(view: View<'_>, key: &[u8], horizon: Time) -> (Vec<Victim>, bool) {
     if deadline >= horizon.millis().cast_signed() {
         return (Vec::new(), false);
     }
-    let members: Vec<_> = view.members(key, None).take(STEP_MEMBERS).collect();
+    let after = positions.0.remove(&record.1);
+    let members: Vec<_> = view
+        .members(key, after.as_deref())
+        .take(STEP_MEMBERS)
+        .collect();
+    positions.record(&record.1, &members);
     let old = members.iter().filter(|cell| is_old(cell.time));
     let mut victims: Vec<Victim> = old
         .map(|cell| (Space::Member, member(key, cell.name).name))
         .collect();
-    if victims.len() < members.len() || members.len() == STEP_MEMBERS {
+    // Only a pass from the start proves that no member is left.
+    if after.is_some() || victims.len() < members.len() || members.len() == STEP_MEMBERS {
         return (victims, false);
     }
     if view.get(Space::Value, key).is_some() {
@@ -170,18 +204,21 @@ fn expired(view: View<'_>, key: &[u8], horizon: Time) -> (Vec<Victim>, bool) {
 }
 
 /// The reclaimable hidden registers of a renewed key. Its marker and records are deleted last.
-fn renewed(view: View<'_>, marker: Bytes, horizon: Time) -> Vec<Victim> {
+fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positions) -> Vec<Victim> {
     let Some(key) = marked_key(&marker) else {
         return Vec::new();
     };
     let mut victims = Vec::new();
+    let after = positions.0.remove(&marker);
     if let Some(renewal) = view.renewal(key) {
         let can_go = |time: Time, through: Time| time <= through && time < horizon;
         if renewal.members > Time::ZERO {
-            let members = view.elements(Space::Member, key, None);
+            let members = view.elements(Space::Member, key, after.as_deref());
             let hidden = members.filter(|cell| can_go(cell.time, renewal.members));
-            let names = hidden.map(|cell| (Space::Member, member(key, cell.name).name));
-            victims.extend(names.take(STEP_MEMBERS));
+            let hidden: Vec<_> = hidden.take(STEP_MEMBERS).collect();
+            positions.record(&marker, &hidden);
+            let names = hidden.iter().map(|cell| member(key, cell.name).name);
+            victims.extend(names.map(|name| (Space::Member, name)));
         }
         for (space, name) in [(Space::Value, key), (Space::Wish, &expiry_name(key)[..])] {
             if (view.get(space, name)).is_some_and(|cell| can_go(cell.time, renewal.head)) {
@@ -191,7 +228,8 @@ fn renewed(view: View<'_>, marker: Bytes, horizon: Time) -> Vec<Victim> {
     }
     let records = view.range(Space::Wish, marker, None);
     let records: Vec<_> = records.filter(|cell| cell.value.is_some()).collect();
-    if victims.len() < STEP_MEMBERS && records.iter().all(|cell| cell.time < horizon) {
+    let is_complete = after.is_none() && victims.len() < STEP_MEMBERS;
+    if is_complete && records.iter().all(|cell| cell.time < horizon) {
         // The sweep finds the records by their marker, so that goes last.
         let names = records
             .iter()

@@ -84,3 +84,16 @@ fn a_region_that_catches_up_replaces_no_expired_key() {
     heal(&mut [&mut eu, &mut us]);
     assert_eq!(us.run(20, "SADD s b; SMEMBERS s; INCR n"), "1; [a b]; 101");
 }
+
+#[test]
+fn a_set_of_several_steps_is_reclaimed_whole_also_if_it_was_renewed() {
+    let members: Vec<String> = (0..10_000).map(|it| it.to_string()).collect();
+    for (then, left) in [("PING", 0), ("SADD k new", 1)] {
+        let mut eu = Region::new(0);
+        eu.run(0, &format!("SADD k {}; PEXPIRE k 5", members.join(" ")));
+        eu.run(10, then);
+        eu.reclaim(2_000, 1_500);
+        assert_eq!(eu.live_registers(), left, "{then}");
+        assert_eq!(eu.run(2_000, "SCARD k"), left.to_string());
+    }
+}
