@@ -36,7 +36,11 @@ pub(crate) struct Stream {
     /// The offsets of the end of `input`, of the last decoded command, and of the last applied one.
     input_end: u64,
     decoded: u64,
-    applied: watch::Sender<u64>,
+    applied: u64,
+    /// The offset that is reported to the source.
+    acknowledged: watch::Sender<u64>,
+    /// The last decoded command asks for that offset.
+    is_asked: bool,
     plan: Plan,
     /// The writes of the plan that precede an open transaction.
     complete: usize,
@@ -56,9 +60,9 @@ impl Stream {
         require_all_slots(&mut source).await?;
         let (mut file, spool) = (temporary_file(spool_dir)?, Arc::new(Spool::new(spool_dir)?));
         let replica = Replica::start(endpoint, &mut file, report).await?;
-        let (offset, applied, mut receiver) =
+        let (offset, acknowledged, mut receiver) =
             (replica.offset, watch::Sender::new(0), JoinSet::new());
-        receiver.spawn(replica.run(Arc::clone(&spool), applied.subscribe()));
+        receiver.spawn(replica.run(Arc::clone(&spool), acknowledged.subscribe()));
         let stream = Self {
             source,
             spool,
@@ -67,7 +71,9 @@ impl Stream {
             decoder: ValueDecoder::new(),
             input_end: offset,
             decoded: offset,
-            applied,
+            applied: 0,
+            acknowledged,
+            is_asked: false,
             plan: Plan::default(),
             complete: 0,
             is_drained: false,
@@ -117,7 +123,7 @@ impl Stream {
         loop {
             self.apply(translator, target).await?;
             let is_done = match &end {
-                Ok(end) => *self.applied.borrow() >= *end,
+                Ok(end) => self.applied >= *end,
                 Err(_) => self.is_drained && self.input_end >= received,
             };
             if is_done {
@@ -162,7 +168,12 @@ impl Stream {
             let count = self.plan.writes.len() as u64;
             self.complete = 0;
             target.apply(take(&mut self.plan)).await?;
-            self.applied.send_replace(self.decoded);
+            self.applied = self.decoded;
+            // `FAILOVER` promotes the first replica that has acknowledged everything. `WAIT` and
+            // `SHUTDOWN` need the exact offset too, but they ask for it.
+            let withheld = u64::from(!self.is_asked);
+            self.acknowledged
+                .send_replace(self.applied.saturating_sub(withheld));
             let mut progress = self.report.progress();
             (progress.done, progress.applied) = (progress.done + count, self.decoded);
         }
@@ -174,7 +185,9 @@ impl Stream {
             Ok(None) => return Ok(None),
             Ok(Some(Value::Array(words))) if !words.is_empty() => {
                 self.decoded = self.input_end - self.input.len() as u64;
-                return Ok(Some(Request(words.iter().map(string).collect())));
+                let request = Request(words.iter().map(string).collect());
+                self.is_asked = request.0[0].eq_ignore_ascii_case(b"REPLCONF");
+                return Ok(Some(request));
             }
             Ok(Some(_)) => "it is not a command".to_owned(),
             Err(error) => error.to_string(),

@@ -391,3 +391,24 @@ fn both_sides_may_need_tls_and_a_password() {
     assert_says(&expect_code(&mut by_system, 2), &["UnknownIssuer"]);
     expect_code(by_system.env("SSL_CERT_FILE", format!("{node}/ca.crt")), 0);
 }
+
+#[test]
+fn the_source_waits_for_the_importer_but_does_not_fail_over_to_it() {
+    let Some(redis) = Redis::start_with(&DISKLESS) else {
+        return;
+    };
+    let dir = Workdir::new();
+    let cluster = Cluster::start(&dir.path("cluster"), 1);
+    let (mut source, mut client) = (Client::of_redis(&redis), Client::of(cluster.resp_url(0)));
+    let _import = follow(&dir, &redis, &cluster);
+    assert_eq!(source.run("SET k 1|WAIT 1 0"), "1");
+    assert_eq!(client.run("GET k"), "1");
+    source.run("SET k 2");
+    client.wait_for("GET k", "2");
+    source.run("FAILOVER TIMEOUT 500");
+    wait_until("the failover is given up", || {
+        source.run("INFO replication").contains("no-failover")
+    });
+    source.run("SET k 3");
+    client.wait_for("GET k", "3");
+}
