@@ -73,6 +73,9 @@ pub const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// The same on a scheduler. By default, Slurm and Kubernetes kill a worker 30 s after SIGTERM, and
 /// it must have removed its files by then.
 pub const SCHEDULED_DRAIN_MAX: Duration = Duration::from_secs(20);
+/// Slurm signals the processes of a preempted worker one by one. The result of a program is held
+/// back this long, in case the worker's own signal follows.
+pub(crate) const SIGNAL_SPREAD: Duration = Duration::from_millis(100);
 /// Restarts of one process by `run`.
 pub const RESTARTS_MAX: u32 = 200;
 /// The number of consecutive coordinator errors after which `run` gives up.

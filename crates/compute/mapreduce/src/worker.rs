@@ -69,14 +69,7 @@ pub struct WorkerConfig {
 ///
 /// When it can't listen, or finds no coordinator for too long.
 pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Result<(), Error> {
-    run_with_http(
-        config,
-        None,
-        limits::DRAIN_MAX,
-        leave,
-        std::future::pending(),
-    )
-    .await
+    run_with_http(config, None, false, leave, std::future::pending()).await
 }
 
 /// As [`run`], with metrics and health checks on a port. On `abort` it stops without draining, and
@@ -84,7 +77,7 @@ pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Resul
 pub(crate) async fn run_with_http(
     config: WorkerConfig,
     port: Option<Port>,
-    drain_max: Duration,
+    is_scheduled: bool,
     leave: impl Future<Output = ()>,
     abort: impl Future<Output = ()>,
 ) -> Result<(), Error> {
@@ -95,7 +88,7 @@ pub(crate) async fn run_with_http(
     files::make_private_dir(&dir).context(format!("cannot create {}", dir.display()))?;
     let access = config.door.clone();
     let mut worker = Worker::new(id, address, dir.clone(), config);
-    worker.drain_max = drain_max;
+    worker.is_scheduled = is_scheduled;
     let pages = http::Pages {
         load: worker.load.subscribe(),
         slots: worker.config.slots,

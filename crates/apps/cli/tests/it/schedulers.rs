@@ -6,6 +6,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::cluster::wait_until;
@@ -117,6 +118,33 @@ fn mapreduce_survives_a_preempted_worker_and_admits_only_its_own() {
     assert_eq!(job.wait(), Some(0), "{}", work.read("log"));
     assert_eq!(work.read("out/mr-out-0"), "a\nb\n");
     assert_cleaned_up(&work, 2);
+}
+
+#[test]
+fn a_program_that_is_preempted_with_its_worker_is_run_again() {
+    // It ends early as if it were done, or is killed by the signal.
+    for handler in ["trap 'exit 0' TERM", "true"] {
+        let work = cluster();
+        work.write("in.txt", "b\na\n");
+        let wait = "until [ ! -e map.sh ]; do sleep 0.05; done";
+        let script = format!("[ -e group ] && exec cat; {handler}; echo $$ >group; {wait}");
+        work.write("map.sh", &script);
+        let run = format!("mr run {ON} --map 'sh map.sh' -i in.txt -o out -w 1 --max-failures 1");
+        let mut job = work.start(&run, "log");
+        wait_until("a task runs", || {
+            work.path("group").exists() && work.read("group").contains('\n')
+        });
+        let program = Pid::from_raw(work.read("group").trim().parse().unwrap()).unwrap();
+        preempt_first_worker(&work, Signal::TERM);
+        // The worker may have killed it already.
+        assert!(matches!(
+            kill_process_group(program, Signal::TERM),
+            Ok(()) | Err(Errno::SRCH)
+        ));
+        assert_eq!(job.wait(), Some(0), "{}", work.read("log"));
+        assert_eq!(work.read("out/mr-out-0"), "a\nb\n");
+        assert_cleaned_up(&work, 2);
+    }
 }
 
 #[test]

@@ -173,12 +173,15 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     if let Some(port) = &port {
         announce(&format!("Metrics are at {}metrics", port.url()));
     }
-    let drain_max = match args.scheduled {
-        true => crate::limits::SCHEDULED_DRAIN_MAX,
-        false => crate::limits::DRAIN_MAX,
-    };
     // Without the parent, no job needs the map outputs.
-    worker::run_with_http(config, port, drain_max, leave, parent_gone(args.as_child)).await?;
+    worker::run_with_http(
+        config,
+        port,
+        args.scheduled,
+        leave,
+        parent_gone(args.as_child),
+    )
+    .await?;
     Ok(ExitCode::from(if args.scheduled {
         launch::PREEMPTED_EXIT_CODE
     } else {

@@ -12,7 +12,7 @@ use mapreduce_core::{
     Assignment, AttemptId, Epoch, Failure, FromWorker, Held, HeldState, Progress as Said, Source,
     Stage, Tally, TaskId, ToWorker, WorkerId,
 };
-use mapreduce_data::{Cancel, Job, Progress, storage};
+use mapreduce_data::{Cancel, FunctionSpec, Job, Progress, storage};
 use stdx::error::describe;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -77,6 +77,8 @@ struct Running {
     expected: Tally,
     /// Whether its result is sent to an object store.
     uploads: bool,
+    /// It runs a program, which a scheduler may signal together with the worker.
+    shares_signals: bool,
 }
 
 /// A report that the coordinator hasn't acknowledged.
@@ -96,7 +98,8 @@ pub(crate) struct Worker {
     pub(crate) config: WorkerConfig,
     pub(crate) outputs: Arc<Outputs>,
     pub(crate) draining: bool,
-    pub(crate) drain_max: Duration,
+    /// A scheduler runs it, and may preempt it.
+    pub(crate) is_scheduled: bool,
     drain_until: Option<Instant>,
     /// Whether a coordinator accepted the last connection.
     pub(crate) was_accepted: bool,
@@ -133,7 +136,7 @@ impl Worker {
             config,
             outputs: Arc::default(),
             draining: false,
-            drain_max: limits::DRAIN_MAX,
+            is_scheduled: false,
             drain_until: None,
             was_accepted: false,
             load: watch::Sender::default(),
@@ -189,9 +192,9 @@ impl Worker {
                 Some(news) = self.news.1.recv() => self.on_news(news, &sender).await?,
                 _ = tick.tick() => self.heartbeat(&sender).await?,
                 () = &mut leave, if !self.draining => {
-                    tracing::info!("draining: accepting no new tasks");
-                    self.draining = true;
-                    self.drain_until = Some(Instant::now() + self.drain_max);
+                    self.drain();
+                    // Before the failures, so that their tasks do not come back.
+                    self.heartbeat(&sender).await?;
                 }
             }
             self.flush(&sender).await?;
@@ -201,6 +204,27 @@ impl Worker {
             if late || self.draining && self.has_nothing() {
                 return Ok(End::Left);
             }
+        }
+    }
+
+    fn drain(&mut self) {
+        tracing::info!("draining: accepting no new tasks");
+        self.draining = true;
+        let limit = match self.is_scheduled {
+            true => limits::SCHEDULED_DRAIN_MAX,
+            false => limits::DRAIN_MAX,
+        };
+        self.drain_until = Some(Instant::now() + limit);
+        // Such a program may exit with 0 and part of its output, or fail through no fault of its own.
+        let mut lost = Vec::new();
+        for (key, running) in &self.running {
+            if running.shares_signals && !running.cancel.is_cancelled() {
+                running.cancel.cancel();
+                lost.push((key.clone(), running.task));
+            }
+        }
+        for (key, task) in lost {
+            self.report_failure(key, task, Failure::WorkerLost);
         }
     }
 
@@ -326,7 +350,12 @@ impl Worker {
             return self.report_failure(key, task, failure);
         }
         let failed = match self.prepare(job_id, assignment, details) {
-            Ok((work, running)) => match self.spawn(key.clone(), work) {
+            Ok((_, running)) if self.draining && running.shares_signals => {
+                running.cancel.cancel();
+                self.remove_files(&key);
+                Failure::WorkerLost
+            }
+            Ok((work, running)) => match self.spawn(key.clone(), work, running.shares_signals) {
                 Ok(()) => {
                     self.running.insert(key, running);
                     return;
@@ -393,6 +422,8 @@ impl Worker {
                 .iter()
                 .fold(Tally::default(), |all, source| all.plus(source.tally)),
             uploads: storage::is_remote(&details.output),
+            shares_signals: self.is_scheduled
+                && matches!(details.function, FunctionSpec::Streaming(_)),
         };
         for source in &assignment.sources {
             running.sources.put(*source, address_of(&details, source));
@@ -430,13 +461,20 @@ impl Worker {
         Ok((work, running))
     }
 
-    fn spawn(&self, key: Key, work: Work) -> Result<(), Error> {
+    fn spawn(&self, key: Key, work: Work, shares_signals: bool) -> Result<(), Error> {
         let news = self.news.0.clone();
         let report = move |ended| {
             // The worker itself has ended if the receiver is gone.
             let _gone = news.blocking_send(FromAttempt::Ended { key, ended });
         };
-        let started = self.threads.run(|| execute(work), report);
+        let run = move || {
+            let ended = execute(work);
+            if shares_signals {
+                std::thread::sleep(limits::SIGNAL_SPREAD);
+            }
+            ended
+        };
+        let started = self.threads.run(run, report);
         started.context("cannot start a thread")
     }
 
