@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use cli_base::note;
+use kmeans::Init;
+use kmeans::output::{Destination, Results};
 use kmeans::remote::{Context, Roster, Setup};
 use launch::{Fleet, Workers};
 use listen::Tls;
@@ -28,6 +30,20 @@ pub(super) fn adapt(args: &mut RunArgs) -> Result<()> {
     Ok(())
 }
 
+/// Reports a mistake in `--init` or `--output` before the wait for workers.
+fn check_files(args: &RunArgs) -> Result<()> {
+    // A pipe can be read only once.
+    if let Init::File(path) = &args.init
+        && path.as_os_str() != "-"
+        && (path.is_file() || !path.exists())
+    {
+        kmeans::read_named(&path.to_string_lossy())?;
+    }
+    let destination = Destination::open(&args.output.to_string_lossy())?;
+    Results::create(destination.directory(), 1, false)?;
+    Ok(())
+}
+
 /// Starts one worker for each mapper, does `work` with them, and removes them.
 pub(super) async fn run(
     mut fleet: Fleet,
@@ -36,6 +52,7 @@ pub(super) async fn run(
     mut setup: Setup,
     work: impl AsyncFnOnce(&Setup, &Context) -> Result<()>,
 ) -> Result<ExitCode> {
+    check_files(args)?;
     let timeout = Duration::from_secs(args.no_worker_timeout.into());
     let roster = Roster::listen(fleet.listen(), fleet.tls(), mappers, timeout)?;
     let workers = Workers {

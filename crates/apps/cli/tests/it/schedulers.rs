@@ -170,6 +170,9 @@ fn the_reason_why_workers_cannot_run_is_reported() {
     work.write("in.txt", "1\n");
     let run = format!("mr run wordcount -i in.txt -o out -w 1 {ON}");
     work.fails(&run.replace("in.txt", "typo"), "matches no file");
+    let kmeans = format!("kmeans run --input in.txt -k 1 {ON}");
+    work.fails(&format!("{kmeans} --output out --init typo"), "typo");
+    work.fails(&format!("{kmeans} --output in.txt/out"), "in.txt/out");
     work.fails(
         &format!("{run} --scheduler-arg --partition=x"),
         "invalid partition",
