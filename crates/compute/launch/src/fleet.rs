@@ -168,7 +168,7 @@ impl Fleet {
             tokio::time::sleep(backoff.advance()).await;
             let census = match &mut self.backend {
                 Backend::Slurm(slurm) => slurm.reconcile(&submission).await?,
-                Backend::Kubernetes(kubernetes) => kubernetes.check().await?,
+                Backend::Kubernetes(kubernetes) => kubernetes.check(workers.count).await?,
             };
             if let Some(census) = census.filter(|census| known.as_ref() != Some(census)) {
                 let Census {

@@ -84,7 +84,7 @@ impl Kubernetes {
     }
 
     /// The state of the pods. `None` if the API server does not answer.
-    pub(crate) async fn check(&self) -> Result<Option<Census>, LaunchError> {
+    pub(crate) async fn check(&self, count: u32) -> Result<Option<Census>, LaunchError> {
         let selector = format!("--selector={LABEL}={}", self.name);
         let listing = self
             .kubectl(&["get", "jobs,pods", &selector, "--output=json"], "")
@@ -107,7 +107,7 @@ impl Kubernetes {
         if let Some(condition) = items(&job["status"]["conditions"]).find(has_failed) {
             let pod = of_kind("Pod")
                 .filter(|pod| pod["status"]["phase"] == "Failed")
-                .last();
+                .max_by_key(|pod| !was_preempted(&pod["status"]));
             let (reason, log) = (text(&condition["message"]), self.post_mortem(pod).await);
             return Err(LaunchError(format!(
                 "the workers failed on Kubernetes: {reason}{log}"
@@ -127,12 +127,20 @@ impl Kubernetes {
                 census.reason = census.reason.or_else(|| reason.map(str::to_owned));
             }
         }
-        if of_kind("Pod").next().is_none() {
+        let missing = count.saturating_sub(census.running + census.waiting);
+        if missing > 0 {
             // A quota or an admission policy refuses pods without failing the Job.
-            census.reason = Some(format!(
-                "no pod yet: see `kubectl describe job {}`",
-                self.name
-            ));
+            let mut words = vec!["kubectl describe job", &self.name];
+            words.extend(
+                self.args
+                    .scheduler_args
+                    .iter()
+                    .map(String::as_str)
+                    .filter(|it| is_scope(it)),
+            );
+            let reason = format!("no pod yet: see `{}`", words.join(" "));
+            census.waiting += missing;
+            census.reason.get_or_insert(reason);
         }
         if let Some(reason) = census.reason.as_deref().filter(|it| *it == BAD_IMAGE) {
             return Err(LaunchError(format!(
@@ -241,6 +249,20 @@ impl Kubernetes {
         merge(&mut spec, &Value::Object(self.pod.clone()));
         spec
     }
+}
+
+/// Whether an argument of `kubectl` says where the Job is. Others may be secrets.
+fn is_scope(argument: &str) -> bool {
+    ["--namespace=", "--context="]
+        .iter()
+        .any(|it| argument.starts_with(it))
+}
+
+/// Whether a failed pod is one that the Job's failure policy ignores.
+fn was_preempted(status: &Value) -> bool {
+    let end = &status["containerStatuses"][0]["state"]["terminated"];
+    let is_disruption = |it: &Value| it["type"] == "DisruptionTarget" && it["status"] == "True";
+    end["exitCode"] == PREEMPTED_EXIT_CODE || items(&status["conditions"]).any(is_disruption)
 }
 
 /// Merges objects by key. Lists are appended to, except that an element merges into the one with
