@@ -18,7 +18,7 @@ use market_core::{Draft, Entity as _, Key, Party, Refusal, decode};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::counter::now;
@@ -31,6 +31,9 @@ const CONVERSIONS_MAX: usize = 2;
 
 /// Concurrent calls to a [`PictureStore`]. Each takes a thread.
 const CALLS_MAX: usize = 32;
+
+/// How long a request waits for a [`PictureStore`]. The call itself cannot be cancelled.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often unused pictures are deleted.
 const SWEEP_PERIOD: Duration = Duration::from_hours(1);
@@ -118,8 +121,9 @@ impl Pictures {
         let Some(store) = self.external.clone() else {
             return Ok(None);
         };
-        let outcome = blocking(&self.calls, move || call(&*store)).await;
+        let outcome = timeout(CALL_TIMEOUT, blocking(&self.calls, move || call(&*store))).await;
         outcome
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             .and_then(|outcome| outcome)
             .map(Some)
             .map_err(|error| {
@@ -242,4 +246,42 @@ async fn sweep_due(site: &Site) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug)]
+    struct Empty;
+
+    impl PictureStore for Empty {
+        fn get(&self, _: &str) -> io::Result<Option<Vec<u8>>> {
+            Ok(None)
+        }
+
+        fn put(&self, _: &str, _: &[u8]) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn delete(&self, _: &str) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_does_not_wait_for_a_stalled_store() {
+        let pictures = Pictures::new(Some(Arc::new(Empty)));
+        let stalled = pictures
+            .calls
+            .acquire_many(CALLS_MAX.try_into().unwrap())
+            .await
+            .unwrap();
+        let started = tokio::time::Instant::now();
+        let found = pictures.externally(|store| store.get("a")).await;
+        assert!(matches!(found, Err(Refusal::Unavailable(_))), "{found:?}");
+        assert_eq!(started.elapsed(), CALL_TIMEOUT);
+        drop(stalled);
+        assert!(pictures.externally(|store| store.get("a")).await.is_ok());
+    }
 }

@@ -237,7 +237,10 @@ impl Site {
             Format::Jpeg => "image/jpeg",
             Format::Svg => "image/svg+xml",
         };
-        let content = content.ok_or_else(PageError::not_found)?;
+        let Some(content) = content else {
+            tracing::warn!(name, "a picture's file is missing: check --pictures");
+            return Err(PageError::not_found());
+        };
         Ok(([(header::CONTENT_TYPE, kind)], content).into_response())
     }
 
