@@ -14,8 +14,8 @@ use market_core::Refusal;
 /// Bytes of an uploaded file.
 pub(crate) const FILE_BYTES_MAX: usize = 16 << 20;
 
-/// Pixels of an upload; 50-megapixel phone cameras are just above 50 million.
-pub(crate) const PIXELS_MAX: u64 = 64_000_000;
+/// Pixels of an upload; a 64-megapixel phone camera has 64,144,128.
+pub(crate) const PIXELS_MAX: u64 = 64_999_999;
 
 /// Bytes of a decoded upload. Only pictures with 16 bits per channel reach it before [`PIXELS_MAX`].
 pub(crate) const DECODED_BYTES_MAX: u64 = 256 << 20;
@@ -78,7 +78,10 @@ fn decode(file: &[u8]) -> Result<(DynamicImage, Orientation), Refusal> {
         return Err(too_large());
     }
     // Viewers also show a picture whose EXIF data is damaged.
-    let orientation = decoder.orientation().unwrap_or(Orientation::NoTransforms);
+    let exif = decoder.exif_metadata().ok().flatten().unwrap_or_default();
+    // Some programs write JPEG's prefix into WebP files too.
+    let orientation = Orientation::from_exif_chunk(exif.strip_prefix(b"Exif\0\0").unwrap_or(&exif));
+    let orientation = orientation.unwrap_or(Orientation::NoTransforms);
     let image = DynamicImage::from_decoder(decoder).map_err(failed)?;
     Ok((image, orientation))
 }
