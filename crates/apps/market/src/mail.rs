@@ -227,7 +227,10 @@ impl Mailer {
         match timeout(SEND_TIMEOUT, outcome).await {
             Ok(Ok(Ok(_))) => Ok(()),
             Ok(Ok(Err(error))) => {
-                let reason = error.to_string();
+                let mut reason = error.to_string();
+                if reason.contains("CaUsedAsEndEntity") {
+                    reason = CA_AS_SERVER.to_owned();
+                }
                 let is_final = error.is_permanent() && self.blames_recipient(&reason, &mail.to);
                 Err(Undelivered::new(reason, is_final))
             }
@@ -236,6 +239,9 @@ impl Mailer {
         }
     }
 }
+
+const CA_AS_SERVER: &str = "the SMTP server's certificate is marked as a CA: issue one from a CA, \
+                            or create it with CA:FALSE";
 
 impl fmt::Debug for Mailer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
