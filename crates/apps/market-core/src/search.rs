@@ -542,6 +542,13 @@ mod tests {
     }
 
     #[test]
+    fn a_part_of_a_name_may_end_in_a_sigma() {
+        let mut index = Index::default();
+        index.insert(&item(1, "\u{3a0}\u{3a1}\u{39f}\u{3a3}\u{3a6}", "", 1_000));
+        assert_eq!(index.named("\u{3a1}\u{39f}\u{3a3}", None), [1]);
+    }
+
+    #[test]
     fn items_are_found_by_the_names_that_they_have_now() {
         let mut index = Index::default();
         for id in 1..10 {

@@ -7,7 +7,8 @@ const GONE_MIN: usize = 100;
 /// Normalizes case and whitespace for comparison.
 pub(super) fn folded(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ").to_lowercase()
+    // A final sigma of a query may be inside a word of the name.
+    words.join(" ").to_lowercase().replace('\u{3c2}', "\u{3c3}")
 }
 
 /// All names, each terminated by a newline, which no name contains.
