@@ -416,6 +416,38 @@ async fn a_node_repairs_its_log_and_its_engine_from_the_others() {
     fill(&client, 540..550).await;
 }
 
+/// While it catches up, its log has a membership from before its removal.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repaired_node_regains_its_vote_and_its_zone() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(directory.path(), 3, &["--zone", "z"]);
+    let have_zones = async |cluster: &Cluster| {
+        let is_placed = async || {
+            let statuses = cluster.statuses().await;
+            let mut members = statuses.iter().flatten().flat_map(|it| &it.members);
+            members.all(|it| it.zone == "z")
+        };
+        testkit::clock::eventually(testkit::DEADLINE, "all have zones", is_placed).await;
+    };
+    cluster.settle().await;
+    have_zones(&cluster).await;
+    let client = client_of((0..3).map(|at| cluster.grpc(at)));
+    for number in 0..30 {
+        let put = client.put(
+            format!("key:{number}"),
+            vec![number; 1 << 20],
+            Expiry::Never,
+        );
+        put.await.committed().unwrap();
+    }
+    cluster.settle().await;
+    cluster.kill_node(1);
+    let log = largest(&cluster.data_dir(1), &|name| name.contains("/segment-"));
+    flip(&log, 20_000);
+    heals(&mut cluster, 1, "is a learner until").await;
+    have_zones(&cluster).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_repairs_what_it_finds_damaged() {
     let directory = tempfile::tempdir().unwrap();

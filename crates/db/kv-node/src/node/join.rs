@@ -1,13 +1,32 @@
-//! Finding the member that can admit this node to a cluster.
+//! Finding the member that can admit this node to a cluster, and confirming the membership.
 
 use core::time::Duration;
 
+use raft::Membership;
 use tokio::time::sleep;
 
+use crate::node::handle::ReplicaHandle;
 use crate::transport::{Book, FrameError, Joined};
 
 /// The pause between rounds of join requests, and between checks whether a learner can be promoted.
 pub(crate) const JOIN_PAUSE: Duration = Duration::from_millis(250);
+
+impl ReplicaHandle {
+    /// Whether a condition holds for the cluster's current membership. While a node that was added
+    /// again catches up, its log shows memberships from before its removal.
+    pub(crate) async fn membership_is(&self, condition: impl Fn(&Membership) -> bool) -> bool {
+        let published = &self.replica.published;
+        if !condition(&published.snapshot().membership) || self.read_barrier().await.is_err() {
+            return false;
+        }
+        // The snapshot is published periodically.
+        let applied = self.replica.engine.applied();
+        while published.snapshot().last_index < applied {
+            sleep(JOIN_PAUSE).await;
+        }
+        condition(&published.snapshot().membership)
+    }
+}
 
 /// Asks the members in turn, following redirects, until one succeeds. The error is the last
 /// refusal.

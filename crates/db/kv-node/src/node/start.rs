@@ -584,14 +584,7 @@ async fn promote_when_ready(
     loop {
         sleep(JOIN_PAUSE).await;
         let own = handle.node().identity.node;
-        if handle
-            .replica
-            .published
-            .snapshot()
-            .membership
-            .voters
-            .contains(&own)
-        {
+        if handle.membership_is(|it| it.voters.contains(&own)).await {
             break;
         }
         let Some((_, Some(leader))) = handle.leader() else {

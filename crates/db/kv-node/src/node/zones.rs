@@ -1,6 +1,6 @@
 //! Zones: registers this node's zone, and changes the zone settings.
 
-use raft::{ChangeError, MembershipChange, Zone, ZoneChange};
+use raft::{ChangeError, Membership, MembershipChange, Zone, ZoneChange};
 use stdx::NodeId;
 use tokio::time::sleep;
 
@@ -33,12 +33,13 @@ pub(crate) async fn declare_home(handle: ReplicaHandle, zone: Zone) {
     let own = identity.node;
     let mut told = false;
     loop {
-        let members = handle.replica.published.snapshot().membership;
-        if members.zones.home(own) == Some(&zone) {
+        let is_recorded = |members: &Membership| members.zones.home(own) == Some(&zone);
+        if handle.membership_is(is_recorded).await {
             return;
         }
+        let members = handle.replica.published.snapshot().membership;
         let refused = match handle.leader() {
-            _ if !members.contains(own) => None,
+            _ if !members.contains(own) || is_recorded(&members) => None,
             Some((leader, _)) if leader == own => {
                 let set = handle.set_home(own, zone.clone()).await;
                 set.err().map(|error| error.to_string())
