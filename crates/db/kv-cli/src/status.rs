@@ -322,7 +322,7 @@ impl Cluster {
                     None => "its address is not known".to_owned(),
                 },
                 |failed| match &*failed.reason {
-                    "BEHIND" => format!("{failed} (it runs, but has no contact with a leader)"),
+                    "BEHIND" => format!("{failed} (it runs, but does not follow a leader)"),
                     _ => failed.to_string(),
                 },
             );

@@ -28,7 +28,9 @@ pub enum Denied {
     #[error("this node cannot confirm that your permissions are current: try another node")]
     Behind,
     /// This node does not know yet whether the cluster has users.
-    #[error("this node has not reached a majority since it started: start the other nodes")]
+    #[error(
+        "this node has not reached a majority since it started: start the other nodes, or check its disk"
+    )]
     Starting,
     /// The request has no credentials, and needs them.
     #[error(

@@ -456,6 +456,9 @@ impl Monitor {
         if !leadership.leader.is_some_and(serves) {
             return Err("no leader is known".to_owned());
         }
+        if self.home.node().permissions.are_unheard_of() && self.home.is_left_behind() {
+            return Err("its disk is full or stalled, so it cannot confirm the users".to_owned());
+        }
         match self.health().slots_unavailable() {
             slots if slots <= unavailable_max => Ok(()),
             slots => Err(format!(
