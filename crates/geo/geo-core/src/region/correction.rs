@@ -34,6 +34,14 @@ struct Plan {
 }
 
 impl Region {
+    /// Whether its timestamps may yet be corrected. A copy would keep the wrong ones, which then
+    /// beat the corrected writes and later ones when it is restored among the other regions.
+    #[must_use]
+    pub fn may_correct_stamps(&self, moment: Moment) -> bool {
+        let clocks = &self.clocks;
+        !self.peers.is_empty() && (clocks.has_jumped() || clocks.is_future(moment, clocks.latest()))
+    }
+
     /// Corrects timestamps that are in the future.
     pub(super) fn correct_stamps(&mut self, moment: Moment) {
         // Even a region that knows no peer may have served a session that comes from one, or sent

@@ -36,6 +36,8 @@ pub struct Health {
     pub warnings: Vec<Warning>,
     /// Its version vector.
     pub known: Vector,
+    /// Its timestamps may yet be corrected, so it must not be backed up.
+    pub may_correct_stamps: bool,
 }
 
 /// The state of a region at one moment.
@@ -375,6 +377,7 @@ impl Actor for Hub {
                 access: self.region.access(),
                 warnings: self.warnings(moment),
                 known: self.region.known().clone(),
+                may_correct_stamps: self.region.may_correct_stamps(moment),
             }),
             HubMessage::Missing(at, missing) => {
                 let lost = self.region.on_missing(&missing);

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use geo::backup::{BackupError, restore, save};
 use geo::proto as pb;
@@ -136,4 +137,29 @@ async fn a_restored_region_does_not_spend_twice_or_bring_deleted_keys_back() {
     let spends = async || spend(&eu, 30).await == Ok(0);
     eventually(10 * REMOTE, "it spends the rest", spends).await;
     assert_eq!(spend(&eu, 1).await, Err(Code::FailedPrecondition));
+}
+
+#[tokio::test]
+async fn a_region_is_not_backed_up_until_its_future_timestamps_are_corrected() {
+    testkit::clock::go_virtual();
+    let eu = start("eu", &[], None).await;
+    let us = start("us", &[&eu], None).await;
+    us.meet(1).await;
+    let refusal = async || {
+        let mut stub = us.client(0).stub().unwrap();
+        let started = stub.backup(pb::BackupRequest {}).await;
+        started.err().map(|status| status.message().to_owned())
+    };
+    let is_refused = async || refusal().await.is_some_and(|it| it.contains("clock"));
+    eu.relay.block(true);
+    us.relay.block(true);
+    us.clock_ms.store(3_600_000, Ordering::Relaxed);
+    deposit(&us, 100).await;
+    eventually(REMOTE, "the jump is noticed", is_refused).await;
+    us.clock_ms.store(0, Ordering::Relaxed);
+    assert!(is_refused().await);
+    eu.relay.block(false);
+    us.relay.block(false);
+    let is_served = async || refusal().await.is_none();
+    eventually(10 * REMOTE, "a backup after the correction", is_served).await;
 }
