@@ -1,7 +1,8 @@
 //! `Query.Pipeline`: a stream of batches in one call.
 
 use actors::{ActorRef, Reply};
-use tokio::sync::{mpsc, oneshot};
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot, watch};
 use tonic::{Status, Streaming};
 
 use crate::actors::{Answer, Answers, Batch, Operation, QueryMessage};
@@ -15,6 +16,9 @@ const BATCHES_MAX: usize = 64;
 
 type Response = Result<pb::PipelineResponse, Status>;
 
+/// A batch's reply, and the session token that it came with.
+type Asked = (oneshot::Receiver<Answers>, Bytes);
+
 /// Starts the response stream.
 pub(super) fn start(
     actor: ActorRef<QueryMessage>,
@@ -23,13 +27,15 @@ pub(super) fn start(
 ) -> mpsc::Receiver<Response> {
     let (responses, answers) = mpsc::channel(BATCHES_MAX);
     let (asked, mut waiting) = mpsc::channel(BATCHES_MAX);
-    tokio::spawn(ask(actor, caller, requests, asked));
+    let answered = watch::Sender::new(0);
+    tokio::spawn(ask(actor, caller, requests, asked, answered.subscribe()));
     tokio::spawn(async move {
         while let Some(answer) = waiting.recv().await {
             let (response, is_last) = match answer {
                 Ok(answer) => (response(answer).await, false),
                 Err(status) => (Err(status), true),
             };
+            answered.send_modify(|count| *count += 1);
             if responses.send(response).await.is_err() || is_last {
                 return;
             }
@@ -43,14 +49,24 @@ async fn ask(
     actor: ActorRef<QueryMessage>,
     caller: Caller,
     mut requests: Streaming<pb::PipelineRequest>,
-    asked: mpsc::Sender<Result<oneshot::Receiver<Answers>, Status>>,
+    asked: mpsc::Sender<Result<Asked, Status>>,
+    mut answered: watch::Receiver<u64>,
 ) {
-    loop {
+    let mut last_write = 0;
+    for number in 1.. {
         let batch = match requests.message().await {
             Ok(Some(request)) => batch_of(&caller, request),
             Ok(None) => return,
             Err(status) => Err(status),
         };
+        if let Ok((batch, _)) = &batch {
+            // A batch without writes would not wait behind those that are being logged.
+            if batch.operations.iter().any(Operation::writes) {
+                last_write = number;
+            } else if answered.wait_for(|it| *it >= last_write).await.is_err() {
+                return;
+            }
+        }
         let answer = match batch {
             Ok((batch, answer)) => match actor.send(QueryMessage::Serve(batch, None)).await {
                 Ok(()) => Ok(answer),
@@ -65,10 +81,7 @@ async fn ask(
     }
 }
 
-fn batch_of(
-    caller: &Caller,
-    request: pb::PipelineRequest,
-) -> Result<(Batch, oneshot::Receiver<Answers>), Status> {
+fn batch_of(caller: &Caller, request: pb::PipelineRequest) -> Result<(Batch, Asked), Status> {
     let session = session_of(&request.session)?;
     let account = caller.account()?;
     let operation = |operation: pb::Operation| {
@@ -94,13 +107,13 @@ fn batch_of(
         operations,
         reply,
     };
-    Ok((batch, answer))
+    Ok((batch, (answer, request.session)))
 }
 
 /// The most bytes of values in one response.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-async fn response(answer: oneshot::Receiver<Answers>) -> Response {
+async fn response((answer, session): Asked) -> Response {
     let outcome = answer.await;
     let outcome =
         outcome.map_err(|_| Status::aborted("the outcome is unknown: the actor failed"))?;
@@ -120,7 +133,9 @@ async fn response(answer: oneshot::Receiver<Answers>) -> Response {
         }
         Err(refusal) => pb::PipelineResponse {
             error: status_of(&refusal).message().to_owned(),
-            ..pb::PipelineResponse::default()
+            // An empty token would end the client's session.
+            session,
+            results: Vec::new(),
         },
     })
 }

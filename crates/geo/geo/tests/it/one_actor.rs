@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use geo::proto as pb;
 use tokio_stream::StreamExt as _;
 
@@ -50,7 +51,7 @@ async fn one_actor_list2() {
             .await
             .unwrap();
     }
-    let (entries, _) = client.list("1/", bytes::Bytes::new()).await.unwrap();
+    let (entries, _) = client.list("1/", Bytes::new()).await.unwrap();
     assert_eq!(entries.len(), 33);
 }
 
@@ -76,10 +77,7 @@ async fn trace(client: &geo::Client, mark: &str) {
             }
         }
     }
-    let (entries, _) = client
-        .list(format!("{mark}/"), bytes::Bytes::new())
-        .await
-        .unwrap();
+    let (entries, _) = client.list(format!("{mark}/"), Bytes::new()).await.unwrap();
     assert_eq!(entries.len(), model.len());
 }
 
@@ -172,7 +170,7 @@ async fn a_watch_has_the_current_keys_and_then_their_changes() {
     let mut events = stub.watch(request).await.unwrap().into_inner();
     let mut next = async || {
         let event = events.message().await.unwrap().unwrap();
-        let text = |bytes: bytes::Bytes| String::from_utf8(bytes.to_vec()).unwrap();
+        let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         let value = if event.deleted {
             "deleted".to_owned()
         } else {
@@ -188,4 +186,61 @@ async fn a_watch_has_the_current_keys_and_then_their_changes() {
     assert_eq!(next().await, event("x/2", "2", false));
     here.delete("x/1").await.unwrap();
     assert_eq!(next().await, event("x/1", "deleted", false));
+}
+
+fn batch(operation: pb::operation::Operation, session: Bytes) -> pb::PipelineRequest {
+    let operation = Some(operation);
+    pb::PipelineRequest {
+        operations: vec![pb::Operation { operation }],
+        session,
+    }
+}
+
+fn put_batch(value: Bytes) -> pb::PipelineRequest {
+    let key = "k".into();
+    batch(
+        pb::operation::Operation::Put(pb::Entry { key, value }),
+        Bytes::new(),
+    )
+}
+
+fn get_batch(session: Bytes) -> pb::PipelineRequest {
+    batch(pb::operation::Operation::Get("k".into()), session)
+}
+
+async fn pipeline(region: &Region, batches: Vec<pb::PipelineRequest>) -> Vec<pb::PipelineResponse> {
+    let mut stub = region.client(0).stub().unwrap();
+    let answers = stub.pipeline(tokio_stream::iter(batches)).await.unwrap();
+    answers.into_inner().map(Result::unwrap).collect().await
+}
+
+#[tokio::test]
+async fn a_batch_of_reads_sees_the_writes_that_are_being_logged() {
+    let dir = tempfile::tempdir().unwrap();
+    let region = Region::start_in("a", 1, &[], Some(dir.path())).await;
+    let values: Vec<Bytes> = (0..20).map(|it| it.to_string().into()).collect();
+    let pair = |value: &Bytes| [put_batch(value.clone()), get_batch(Bytes::new())];
+    let answers = pipeline(&region, values.iter().flat_map(pair).collect()).await;
+    let reads = answers.chunks(2).map(|it| it[1].results[0].value.clone());
+    assert_eq!(reads.collect::<Vec<_>>(), values);
+}
+
+#[tokio::test]
+async fn a_refused_batch_returns_its_session() {
+    testkit::clock::go_virtual();
+    let eu = Region::start("eu", 1, &[]).await;
+    let us = Region::start("us", 1, &[&eu]).await;
+    eu.meet(1).await;
+    us.meet(1).await;
+    eu.relay.block(true);
+    us.relay.block(true);
+    let session = pipeline(&eu, vec![put_batch("v".into())])
+        .await
+        .remove(0)
+        .session;
+    let refused = pipeline(&us, vec![get_batch(session.clone())])
+        .await
+        .remove(0);
+    assert_ne!(refused.error, "");
+    assert_eq!(refused.session, session);
 }
