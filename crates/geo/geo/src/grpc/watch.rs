@@ -18,6 +18,14 @@ const EVENTS_MAX: usize = 1 << 16;
 /// The same in bytes of keys and values.
 const EVENT_BYTES_MAX: usize = 256 << 20;
 
+/// Marks the end of the listing among the changes. An actor's events are news, or its own writes.
+const CAUGHT_UP: Event = Event {
+    key: Bytes::new(),
+    value: None,
+    is_own: false,
+    is_news: false,
+};
+
 type Response = Result<pb::WatchResponse, Status>;
 
 /// Starts the event stream.
@@ -52,6 +60,8 @@ async fn tell(
     let (watcher, unmeasured) = mpsc::channel::<Event>(EVENTS_MAX);
     let (measured, mut changes) = mpsc::channel(EVENTS_MAX);
     tokio::spawn(limit_bytes(unmeasured, measured));
+    // Weak, because the actor ends a slow watch by dropping its sender.
+    let queue = watcher.downgrade();
     let watch = QueryMessage::Watch(request.prefix.clone(), watcher);
     actor.send(watch).await.map_err(stopping)?;
     if !request.only_changes {
@@ -59,46 +69,37 @@ async fn tell(
         while let Some(last) = list(actor, &request.prefix, after.take(), to).await? {
             after = Some(last);
         }
-        let caught_up = pb::WatchResponse {
-            caught_up: true,
-            ..pb::WatchResponse::default()
-        };
-        if to.send(Ok(caught_up)).await.is_err() {
-            return Ok(());
-        }
+        // Queued changes may be older than the pages, so they must precede `caught_up`.
+        let queue = queue.upgrade().ok_or_else(too_slow)?;
+        queue.try_send(CAUGHT_UP).map_err(|_| too_slow())?;
     }
     loop {
         let event = tokio::select! {
             event = changes.recv() => event,
             () = to.closed() => return Ok(()),
         };
-        let Some((
-            Event {
-                key,
-                value,
-                is_news,
-                ..
+        let (event, _charge) = event.ok_or_else(too_slow)?;
+        let response = match (event.is_news, event.is_own) {
+            (true, _) => pb::WatchResponse {
+                key: event.key,
+                deleted: event.value.is_none(),
+                value: event.value.unwrap_or_default(),
+                caught_up: false,
             },
-            _charge,
-        )) = event
-        else {
-            return Err(Status::resource_exhausted(
-                "the watcher fell too far behind: start a new watch",
-            ));
-        };
-        if !is_news {
-            continue;
-        }
-        let response = pb::WatchResponse {
-            key,
-            deleted: value.is_none(),
-            value: value.unwrap_or_default(),
-            caught_up: false,
+            (false, true) => continue,
+            (false, false) => pb::WatchResponse {
+                caught_up: true,
+                ..pb::WatchResponse::default()
+            },
         };
         if to.send(Ok(response)).await.is_err() {
             return Ok(());
         }
     }
+}
+
+fn too_slow() -> Status {
+    Status::resource_exhausted("the watcher fell too far behind: start a new watch")
 }
 
 /// Forwards events, until those that wait exceed a limit or either side ends.

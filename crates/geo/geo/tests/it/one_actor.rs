@@ -244,3 +244,26 @@ async fn a_refused_batch_returns_its_session() {
     assert_ne!(refused.error, "");
     assert_eq!(refused.session, session);
 }
+
+#[tokio::test]
+async fn a_watch_does_not_go_back_once_it_has_caught_up() {
+    let region = Region::start("a", 1, &[]).await;
+    let client = region.client(0);
+    // More than a page, and more than the connection buffers.
+    for number in 0..400 {
+        client
+            .put(format!("a{number}"), "v".repeat(50_000))
+            .await
+            .unwrap();
+    }
+    let mut stub = client.stub().unwrap();
+    let request = pb::WatchRequest::default();
+    let mut events = stub.watch(request).await.unwrap().into_inner();
+    events.message().await.unwrap().unwrap();
+    for value in ["1", "2", "3"] {
+        client.put("z", value).await.unwrap();
+    }
+    while !events.message().await.unwrap().unwrap().caught_up {}
+    client.put("z", "4").await.unwrap();
+    assert_eq!(events.message().await.unwrap().unwrap().value, "4");
+}
