@@ -34,7 +34,7 @@ const LOOK: Timespec = Timespec {
     tv_nsec: 50_000_000,
 };
 
-/// While a program writes output, its status changes at least this often. Nothing else shows
+/// While a program writes output or reports, its status changes at least this often. Nothing else shows
 /// that it works, since the pipe takes much input at once.
 const STATUS_PERIOD: Duration = Duration::from_millis(500);
 
@@ -62,6 +62,8 @@ pub(crate) struct Program {
     buffer: Vec<u8>,
     cancel: Cancel,
     output_bytes: usize,
+    /// Its counter and status lines so far.
+    reports: usize,
     /// The program's own status, and when the task's was last set.
     status: (String, Instant),
 }
@@ -136,6 +138,7 @@ impl Program {
             log: context.dir.join(settings::STDERR_FILE),
             cancel: context.cancel.clone(),
             output_bytes: 0,
+            reports: 0,
             status: (String::new(), Instant::now()),
         })
     }
@@ -267,7 +270,8 @@ impl Program {
             match read(stdout, &mut self.buffer).map_err(|error| self.broken(&error))? {
                 Got::Bytes(count) => {
                     lines(&mut self.partial, &self.buffer[..count], sink)?;
-                    self.count_output(count, sink);
+                    self.output_bytes += count;
+                    self.show_progress(sink);
                 }
                 Got::NothingYet => break,
                 Got::End => self.stdout = None,
@@ -276,14 +280,17 @@ impl Program {
         Ok(())
     }
 
-    fn count_output(&mut self, bytes: usize, sink: &mut dyn Sink) {
-        self.output_bytes += bytes;
+    fn show_progress(&mut self, sink: &mut dyn Sink) {
         let (text, set) = &mut self.status;
         if set.elapsed() >= STATUS_PERIOD {
             *set = Instant::now();
             let separator = if text.is_empty() { "" } else { "; " };
+            let reports = match self.reports {
+                0 => String::new(),
+                count => format!(", {count} reports"),
+            };
             sink.status(&format!(
-                "wrote {} bytes{separator}{text}",
+                "wrote {} bytes{reports}{separator}{text}",
                 self.output_bytes
             ));
         }
@@ -296,13 +303,20 @@ impl Program {
             };
             match read(stderr, &mut self.buffer).map_err(|error| self.broken(&error))? {
                 Got::Bytes(count) => {
-                    let bytes = &self.buffer[..count];
+                    let (bytes, before) = (&self.buffer[..count], self.reports);
                     self.errors.push(bytes, &mut |report| {
-                        if let Report::Status(text) = report {
-                            self.status = (text.to_owned(), Instant::now());
+                        self.reports += 1;
+                        match report {
+                            Report::Status(text) if text == self.status.0 => return,
+                            Report::Status(text) => self.status = (text.to_owned(), Instant::now()),
+                            _ => {}
                         }
                         pass_on(report, sink);
                     });
+                    // As in Hadoop, every report keeps the task alive.
+                    if self.reports > before {
+                        self.show_progress(sink);
+                    }
                 }
                 Got::NothingYet => break,
                 Got::End => self.stderr = None,
