@@ -49,6 +49,8 @@ pub(crate) trait Sink {
 pub(crate) struct Program {
     command: String,
     child: Child,
+    /// Until then, its process ID is not reused, and still names its group.
+    is_reaped: bool,
     stdin: Option<ChildStdin>,
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
@@ -128,6 +130,7 @@ impl Program {
         Ok(Self {
             command,
             child,
+            is_reaped: false,
             stdin: Some(stdin),
             stdout: Some(stdout),
             stderr: Some(stderr),
@@ -172,8 +175,8 @@ impl Program {
     }
 
     /// Appends standard error to the attempt's log, which all its programs share.
-    fn save_errors(&self) -> io::Result<()> {
-        let text = &self.errors.head;
+    fn save_errors(&mut self) -> io::Result<()> {
+        let text = core::mem::take(&mut self.errors.head);
         if text.is_empty() {
             return Ok(());
         }
@@ -192,7 +195,10 @@ impl Program {
         let mut backoff = Backoff::new(Duration::from_micros(50), Duration::from_millis(20));
         loop {
             match self.child.try_wait() {
-                Ok(Some(status)) => return Ok(status),
+                Ok(Some(status)) => {
+                    self.is_reaped = true;
+                    return Ok(status);
+                }
                 Ok(None) => {}
                 Err(error) => return Err(self.broken(&error)),
             }
@@ -333,8 +339,11 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // An error means that the child is already gone.
-        if let Ok(None) = self.child.try_wait() {
+        // The task was cancelled or has failed, so there is no other error to report.
+        self.errors.finish(&mut |_| {});
+        let _unsaved = self.save_errors();
+        // Also if the program has exited: its children may not have. An error means that all have.
+        if !self.is_reaped {
             let group = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
             if let Some(group) = group {
                 let _gone = kill_process_group(group, Signal::KILL);

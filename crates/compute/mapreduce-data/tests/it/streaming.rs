@@ -191,10 +191,19 @@ fn programs_know_their_task() {
 
 #[test]
 fn a_failed_task_leaves_no_program_behind() {
+    assert_leaves_nothing("; wait");
+}
+
+#[test]
+fn the_children_of_a_program_that_has_exited_are_killed_too() {
+    assert_leaves_nothing(" &");
+}
+
+fn assert_leaves_nothing(end: &str) {
     let world = World::new();
     let mark = world.path("mark").display().to_string();
     // The mapper's child holds the pipe open; the second record exceeds the task's limit.
-    let map = format!("sh -c 'sleep 987654 & echo $! >{mark}; head -c 70000000 /dev/zero; wait'");
+    let map = format!("sh -c 'sleep 987654 & echo $! >{mark}; head -c 70000000 /dev/zero{end}'");
     let input = [world.write("text", "line\n")];
     let error = world.try_run(&streaming(&map, None), &input).unwrap_err();
     assert!(
