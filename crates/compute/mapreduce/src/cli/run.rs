@@ -136,7 +136,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
         code = &mut job => code,
         signal = signals.next() => {
             ask.send_replace(Some(signal));
-            let again = async { while is_repeated(signals.next().await, args.stop_with_parent) {} };
+            let again = async { while is_repeated(signals.next().await) {} };
             tokio::select! {
                 code = &mut job => code,
                 () = again => Err(Error::new("interrupted twice: the job was left as it is")
@@ -147,9 +147,10 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
 }
 
 /// Returns true for a signal that can arrive twice for one cause. The parent-death signal is sent
-/// for each of the parent's threads (prctl(2)), and a hangup by both the shell and the kernel.
-fn is_repeated(signal: &str, stops_with_parent: bool) -> bool {
-    signal == "SIGHUP" || signal == "SIGTERM" && stops_with_parent
+/// for each of the parent's threads (prctl(2)), a hangup by both the shell and the kernel, and
+/// timeout(1) signals its child and then its process group.
+fn is_repeated(signal: &str) -> bool {
+    signal == "SIGHUP" || signal == "SIGTERM"
 }
 
 /// An output, and the ID of the job that will claim it.
@@ -260,7 +261,8 @@ impl Processes<'_> {
             result = run_steps(&mut client, steps, started, || accepted.notify_one()) => result,
             error = scheduled => Err(Error::new("cannot run the workers").because(error)),
             () = coordinator.given_up() => {
-                Err(Error::new("the job was abandoned: its coordinator cannot continue, see above"))
+                Err(Error::new("the job was abandoned: its coordinator cannot continue, see above")
+                    .hint("if the disk was full, the job's own files may have filled it: see --dir"))
             }
             signal = asked.wait_for(Option::is_some) => {
                 let signal = signal.ok().and_then(|signal| *signal).unwrap_or("its end");
