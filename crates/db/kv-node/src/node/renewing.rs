@@ -104,13 +104,7 @@ impl ReplicaHandle {
             }
             if known.nodes.contains(&own) {
                 files::replace(&file, RETURNS.as_bytes())?;
-                let without = |it: &Configuration| {
-                    let nodes = it.groups.get(&group).map(nodes_of).unwrap_or_default();
-                    it.place(
-                        group,
-                        nodes.into_iter().filter(|node| *node != own).collect(),
-                    )
-                };
+                let without = |it: &Configuration| it.withdraw(group, own, returns);
                 self.change_shards(without).await?;
             }
             return Err(RenewError::Waiting);

@@ -6,6 +6,7 @@ use shard_core::{Configuration, Homes};
 use stdx::NodeId;
 
 use super::controller::group;
+use super::load::settled;
 
 fn nodes(ids: &[u64]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId::new).collect()
@@ -69,4 +70,26 @@ fn a_count_that_an_operator_chose_stays() {
     for (configuration, count) in chosen {
         assert_eq!(configuration.unwrap().replicas_wanted(group(2)), count);
     }
+}
+
+#[test]
+fn a_group_does_not_shrink_twice_if_a_repaired_node_is_filled_meanwhile() {
+    let (all, lost) = (nodes(&[1, 2, 3]), NodeId::new(3));
+    let mut short = Configuration::first(all.clone());
+    for id in [2, 3] {
+        short = short.join(group(id), all.clone()).unwrap();
+    }
+    short = settled(short);
+    for id in [2, 3].map(group) {
+        short = short.withdraw(id, lost, false).unwrap();
+        short = short.placed(id, &nodes(&[1, 2])).unwrap();
+    }
+    let ready = BTreeSet::from_iter(all);
+    let filled = short.refill(lost).unwrap().fill(&Homes::new(), &ready);
+    let filled = filled.unwrap();
+    let mut groups = [2, 3].map(group).into_iter();
+    let moved = groups.find(|id| filled.groups[id].nodes.contains(&lost));
+    let moved = moved.unwrap();
+    let again = filled.withdraw(moved, lost, true).unwrap();
+    assert_eq!(again.groups[&moved].nodes, nodes(&[1, 2]));
 }
