@@ -275,28 +275,20 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Takes a group's replica off a node that has lost its data, and will add itself again.
-    /// `is_repeated` says that it has asked before. If [`Self::fill`] has since begun to move another
-    /// replica to it, that move is cancelled, so that the group does not shrink twice.
+    /// Takes a group's replica off a node that has lost its data. The group keeps its target
+    /// replica count: see [`Self::restore_replicas`].
     ///
     /// # Errors
     ///
     /// As [`Self::place`].
-    pub fn withdraw(
-        &self,
-        group: GroupId,
-        node: NodeId,
-        is_repeated: bool,
-    ) -> Result<Self, ChangeError> {
+    pub fn withdraw(&self, group: GroupId, node: NodeId) -> Result<Self, ChangeError> {
         let known = self.groups.get(&group);
-        let known = known.ok_or(ChangeError::Unknown { group })?;
-        let is_arriving = !known.before.is_empty() && !known.before.contains(&node);
-        let mut nodes = match is_repeated && is_arriving {
-            true => known.before.clone(),
-            false => known.nodes.clone(),
-        };
+        let mut nodes = known.ok_or(ChangeError::Unknown { group })?.nodes.clone();
         nodes.retain(|it| *it != node);
-        self.place(group, nodes)
+        let mut next = self.place(group, nodes)?;
+        next.replica_targets
+            .insert(group, self.replicas_wanted(group));
+        Ok(next)
     }
 
     /// Treats a member as a newcomer, even if it was drained.

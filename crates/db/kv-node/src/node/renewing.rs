@@ -20,6 +20,7 @@ use tokio::time::sleep;
 
 use crate::disk::group_dir;
 use crate::error::describe;
+use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::node::hosting;
 use crate::node::inbox::{Control, Step};
@@ -50,6 +51,13 @@ pub(crate) async fn all_renewed(data_dir: &Path) {
     }
 }
 
+/// What this process has done about a lost group.
+#[derive(Debug, Default)]
+struct Progress {
+    has_warned: bool,
+    has_withdrawn: bool,
+}
+
 /// Why a group is not resynced yet.
 #[derive(Debug, thiserror::Error)]
 enum RenewError {
@@ -75,9 +83,9 @@ impl ReplicaHandle {
         tracing::warn!(
             "{own} can't read its replica of {group}, and will resync it from its peers"
         );
-        let mut is_told = false;
+        let mut progress = Progress::default();
         loop {
-            match self.renew_once(group, &mut is_told).await {
+            match self.renew_once(group, &mut progress).await {
                 Ok(()) => return tracing::info!("{own} resyncs {group} from its peers"),
                 Err(RenewError::Ending) => return,
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
@@ -86,17 +94,22 @@ impl ReplicaHandle {
         }
     }
 
-    async fn renew_once(&self, group: GroupId, is_told: &mut bool) -> Result<(), RenewError> {
+    async fn renew_once(&self, group: GroupId, progress: &mut Progress) -> Result<(), RenewError> {
         let own = self.node().identity.node;
         let dir = group_dir(&self.node().config.data_dir, group);
         let file = dir.join("LOST");
         let returns = fs::read_to_string(&file)? == RETURNS;
         let configuration = self.shards(None).await?;
         let known = configuration.groups.get(&group);
-        if let Some(known) = known.filter(|it| it.hosts().any(|node| node == own)) {
+        // The controller may place the group here again before this node has seen its removal.
+        let is_removed = |it: &Group| {
+            let is_arriving = !it.before.is_empty() && !it.before.contains(&own);
+            it.hosts().all(|node| node != own) || progress.has_withdrawn && is_arriving
+        };
+        if let Some(known) = known.filter(|it| !is_removed(it)) {
             let others: Vec<_> = known.hosts().filter(|node| *node != own).collect();
-            if others.len() <= known.hosts().count() / 2 && !*is_told {
-                *is_told = true;
+            if others.len() <= known.hosts().count() / 2 && !progress.has_warned {
+                progress.has_warned = true;
                 tracing::error!(
                     "{group} has no quorum without the lost replica on {own}: see `kontiki recover \
                      --help`"
@@ -104,8 +117,8 @@ impl ReplicaHandle {
             }
             if known.nodes.contains(&own) {
                 files::replace(&file, RETURNS.as_bytes())?;
-                let without = |it: &Configuration| it.withdraw(group, own, returns);
-                self.change_shards(without).await?;
+                self.change_shards(|it| it.withdraw(group, own)).await?;
+                progress.has_withdrawn = true;
             }
             return Err(RenewError::Waiting);
         }
@@ -121,13 +134,23 @@ impl ReplicaHandle {
             left::give_up(&place, memory)
         });
         given_up.await.map_err(|_| RenewError::Ending)??;
-        if returns && known.is_some_and(|it| !it.nodes.is_empty()) {
+        // With replica targets, the controller restores the count, on this node or another.
+        let is_short = |it: &Group| !it.nodes.is_empty() && !it.nodes.contains(&own);
+        let has_targets = self.node().features.supports(Feature::ReplicaTargets);
+        if returns && !has_targets && known.is_some_and(is_short) {
             let with = |it: &Configuration| {
                 let mut nodes = it.groups.get(&group).map(nodes_of).unwrap_or_default();
                 nodes.push(own);
                 it.place(group, nodes)
             };
             self.change_shards(with).await?;
+        } else if returns && has_targets && !configuration.newcomers.contains(&own) {
+            // Its replicas may have gone to other nodes, so it gets its share again.
+            let refill = |it: &Configuration| match it.drained.contains(&own) {
+                true => Ok(it.clone()),
+                false => it.refill(own),
+            };
+            self.change_shards(refill).await?;
         }
         fs::remove_file(&file)?;
         Ok(files::sync_names_around(&file)?)

@@ -6,7 +6,6 @@ use shard_core::{Configuration, Homes};
 use stdx::NodeId;
 
 use super::controller::group;
-use super::load::settled;
 
 fn nodes(ids: &[u64]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId::new).collect()
@@ -73,23 +72,23 @@ fn a_count_that_an_operator_chose_stays() {
 }
 
 #[test]
-fn a_group_does_not_shrink_twice_if_a_repaired_node_is_filled_meanwhile() {
-    let (all, lost) = (nodes(&[1, 2, 3]), NodeId::new(3));
-    let mut short = Configuration::first(all.clone());
-    for id in [2, 3] {
-        short = short.join(group(id), all.clone()).unwrap();
+fn a_group_keeps_its_replica_count_while_a_node_repairs_itself() {
+    let lost = NodeId::new(3);
+    let short = placed(&cluster(&[1, 2, 3, 4]).withdraw(group(2), lost).unwrap());
+    assert_eq!(short.groups[&group(2)].nodes, nodes(&[1, 2]));
+    assert_eq!(short.replicas_wanted(group(2)), 3);
+    // The node returns, or does not.
+    for all in [[1, 2, 3], [1, 2, 4]] {
+        let whole = restored(&short, &all).unwrap();
+        assert_eq!(whole.groups[&group(2)].nodes, nodes(&all));
     }
-    short = settled(short);
-    for id in [2, 3].map(group) {
-        short = short.withdraw(id, lost, false).unwrap();
-        short = short.placed(id, &nodes(&[1, 2])).unwrap();
-    }
-    let ready = BTreeSet::from_iter(all);
-    let filled = short.refill(lost).unwrap().fill(&Homes::new(), &ready);
-    let filled = filled.unwrap();
-    let mut groups = [2, 3].map(group).into_iter();
-    let moved = groups.find(|id| filled.groups[id].nodes.contains(&lost));
-    let moved = moved.unwrap();
-    let again = filled.withdraw(moved, lost, true).unwrap();
-    assert_eq!(again.groups[&moved].nodes, nodes(&[1, 2]));
+    // It restarted before it had seen its removal, and withdraws again.
+    let again = restored(&short, &[1, 2, 3])
+        .unwrap()
+        .withdraw(group(2), lost);
+    assert_eq!(again.unwrap().replicas_wanted(group(2)), 3);
+    let by_hand = short.place(group(2), nodes(&[1, 2, 4])).unwrap();
+    assert_eq!(restored(&by_hand, &[1, 2, 3, 4]), None);
+    let drained = short.drain(lost, &Homes::new(), None).unwrap();
+    assert_eq!(restored(&drained, &[1, 2, 3]), None);
 }
