@@ -553,7 +553,7 @@ fn spawn_tasks(
     tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(bus::maintain_links(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(feed::run(handle.clone())).abort_handle());
-    if found.joining && !handle.node().config.learner {
+    if found.joining {
         let task = promote_when_ready(handle.clone(), Arc::downgrade(runner), found);
         tasks.push(tokio::spawn(task).abort_handle());
     }
@@ -575,22 +575,25 @@ fn spawn_tasks(
     });
 }
 
-/// Requests promotion for a node that joined, as soon as it has caught up.
+/// Requests promotion for a node that joined, as soon as it has caught up, unless it is to stay a
+/// learner. Then deletes the files of a repair.
 async fn promote_when_ready(
     handle: ReplicaHandle,
     runner: std::sync::Weak<Runner>,
     found: disk::Identity,
 ) {
+    let (own, stays_learner) = (handle.node().identity.node, handle.node().config.learner);
+    let has_joined =
+        |it: &raft::Membership| it.voters.contains(&own) || stays_learner && it.contains(own);
     loop {
         sleep(JOIN_PAUSE).await;
-        let own = handle.node().identity.node;
-        if handle.membership_is(|it| it.voters.contains(&own)).await {
+        if handle.membership_is(has_joined).await {
             break;
         }
         let Some((_, Some(leader))) = handle.leader() else {
             continue;
         };
-        if !handle.is_learner() {
+        if stays_learner || !handle.is_learner() {
             continue;
         }
         let tls = handle.node().config.tls.as_ref();
@@ -609,7 +612,7 @@ async fn promote_when_ready(
     let running = runner.running.lock();
     let Some(running) = &*running else { return };
     if let Err(error) = running.data.set_identity(&disk::Identity {
-        joining: false,
+        joining: stays_learner,
         ..found
     }) {
         return tracing::warn!("{}", describe(&error));
