@@ -104,7 +104,13 @@ pub(crate) async fn ask_others(
         describe(&damage)
     );
     let (tls, asker) = (config.tls.as_ref(), identity_of(found));
-    let ask = |member: String| async move { transport::replace(tls, &member, asker, own).await };
+    let ask = |member: String| async move {
+        // Until they elect another, peers redirect to a former leader, which does not answer yet.
+        if member == own {
+            return Ok(transport::Joined::NotLeader { address: None });
+        }
+        transport::replace(tls, &member, asker, own).await
+    };
     ask_in_turn(&others, ROUNDS, ask)
         .await
         .map_err(|reason| StartError::Unrepaired {
