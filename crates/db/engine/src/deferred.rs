@@ -7,6 +7,7 @@ use core::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
 use kv_core::database::Counts;
+use kv_core::limits::MATCHING_KEYS_MAX;
 use kv_core::opcode::Found;
 use kv_core::view::{self, key_only};
 use kv_core::{
@@ -17,8 +18,7 @@ use kv_core::{
 use crate::error::EngineError;
 use crate::key_index::KeySnapshot;
 
-/// The most keys that a pattern returns from one group, and their bytes.
-pub(crate) const MATCHING_MAX: usize = 1 << 24;
+/// The most bytes of keys that a pattern returns from one group.
 const MATCHING_BYTES_MAX: usize = 512 << 20;
 
 /// Matching keys share allocations of this size.
@@ -118,7 +118,7 @@ fn matching(
             chunk.extend_from_slice(key);
             items.push(key_only(chunk.split().freeze()));
             (*count, *bytes) = (*count + 1, *bytes + key.len());
-            fits = *count <= MATCHING_MAX && *bytes <= MATCHING_BYTES_MAX;
+            fits = *count <= MATCHING_KEYS_MAX && *bytes <= MATCHING_BYTES_MAX;
         }
         fits
     })?;

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use kv_core::database::{self, Counts};
-use kv_core::limits::BATCH_REPLY_BYTES_MAX;
+use kv_core::limits::{BATCH_REPLY_BYTES_MAX, MATCHING_KEYS_MAX};
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::types::databases::{DatabaseCommand, count_reply};
 use kv_core::{
@@ -17,7 +17,7 @@ use kv_core::{
 use stdx::LogIndex;
 
 use crate::cursor::Position;
-use crate::deferred::{DeferredReplies, MATCHING_MAX};
+use crate::deferred::DeferredReplies;
 use crate::error::EngineError;
 use crate::export::{Bookmark, Exported};
 use crate::fjall_view::FjallView;
@@ -572,7 +572,7 @@ impl View for ReadView<'_> {
     }
 
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, EngineError> {
-        self.keys(MATCHING_MAX, filter)
+        self.keys(MATCHING_KEYS_MAX + 1, filter)
     }
 }
 

@@ -124,6 +124,9 @@ pub const STREAM_DELIVERY_BYTES_AIM: usize = 3 << 20;
 /// The most bytes that one `BITOP` combines: its longest source times the number of sources.
 pub const BITOP_SOURCE_BYTES_MAX: usize = 512 << 20;
 
+/// The most keys that a pattern returns from one group.
+pub const MATCHING_KEYS_MAX: usize = 1 << 24;
+
 /// The most keys of one `PFCOUNT` or `PFMERGE`.
 pub const HYPERLOGLOG_KEYS_MAX: usize = 10_000;
 

@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::command::Command;
 pub use crate::command::ShardRead;
 use crate::database::{self, Counts};
-use crate::limits::ANSWER_BYTES_MAX;
+use crate::limits::{ANSWER_BYTES_MAX, MATCHING_KEYS_MAX};
 use crate::listing::{KeyPattern, ListItem, ListPage, ListQuery};
 use crate::machine::StateMachine;
 use crate::opcode::{Found, Records};
@@ -77,7 +77,7 @@ pub trait View {
         Ok(database::count(keys.iter().map(|key| &key[..])))
     }
 
-    /// The keys that pass a filter, in any order.
+    /// The keys that pass a filter, in any order. It may stop beyond [`MATCHING_KEYS_MAX`].
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Self::Error>;
 
     /// The keys that match a pattern, in any order.
@@ -186,6 +186,9 @@ fn read<V: View>(
         }
         Command::Keys { pattern } => {
             let keys = view.matching_pattern(KeyPattern::new(pattern, foreign))?;
+            if keys.len() > MATCHING_KEYS_MAX {
+                return Ok(Reply::Error(ReplyError::AnswerTooLarge));
+            }
             Reply::Listing(Box::new(ListPage {
                 items: keys.into_iter().map(key_only).collect(),
                 more: false,
