@@ -16,6 +16,7 @@ use kv_core::layout::split_value;
 use stdx::LogIndex;
 
 use crate::copies::Copies;
+use crate::cursor::Position;
 use crate::deadlines::{IndexChanges, write_index};
 use crate::disk::{Disk, Saved, Sink};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry};
@@ -135,7 +136,7 @@ impl FjallEngine {
     fn renew(&self) {
         let live = self.state.read();
         let store = &live.store;
-        let bytes = store.resident_bytes;
+        let (bytes, evictions) = (store.resident_bytes, self.cache.evictions());
         // Tombstones take memory, and would not be written.
         let needed = store.data_bytes + store.keys * ENTRY_OVERHEAD_BYTES as u64;
         let is_due = store.complete
@@ -145,14 +146,15 @@ impl FjallEngine {
         if !is_due || self.check_room(bytes).is_err() {
             return;
         }
-        let mut yielder = Yielder::default();
-        for slot in 0..SLOT_COUNT {
-            self.state.write().store.touch(slot);
+        let (mut next, mut yielder) = (Some(Position::default()), Yielder::default());
+        while let Some(table) = next {
+            next = self.state.write().store.touch(table);
             yielder.yield_if_due();
         }
         let store = &mut self.state.write().store;
-        // Records of later slots may have been evicted since the first slot was touched.
-        store.replaces_disk |= store.complete;
+        // Records of later slots may have been evicted since the first slot was touched. If a
+        // reload has brought them back, the store is complete, but they are not marked as changed.
+        store.replaces_disk |= self.cache.evictions() == evictions;
     }
 
     /// Fails early if the disk lacks the space.
@@ -228,7 +230,8 @@ impl FjallEngine {
         let (mut copies, mut yielder) = (Copies::default(), Yielder::default());
         // A new generation has no older records for a tombstone to hide.
         let is_needed = |entry: &Entry| !(cut.replaces_disk && entry.is_tombstone());
-        let mut deadlines = Vec::new();
+        // The copies of a large slot take hundreds of megabytes, and must not grow under the lock.
+        let (mut taken, mut deadlines) = (Copies::default(), Vec::new());
         for changed in cut.changed.chunk_by(|one, two| one.slot() == two.slot()) {
             let slot = changed[0].slot();
             copies.clear();
@@ -240,9 +243,12 @@ impl FjallEngine {
                 live.store.take_pending(chunk, |at, entry| {
                     tombstones.extend(entry.is_tombstone().then_some(at));
                     if is_needed(entry) {
-                        copies.push(entry);
+                        taken.push(entry);
                     }
                 });
+                drop(live);
+                copies.append(&taken);
+                taken.clear();
             }
             let mut live = self.state.write();
             if live.store.checkpoint == Checkpoint::Overtaken {

@@ -34,7 +34,7 @@ impl Copies {
         self.bytes.reserve(bytes);
     }
 
-    /// Adds the copies of another slot.
+    /// Adds other copies.
     pub(crate) fn append(&mut self, other: &Self) {
         let before = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);

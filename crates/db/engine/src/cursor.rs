@@ -57,6 +57,12 @@ impl Position {
         (self.slot as u64) << ORDER_BITS | self.order
     }
 
+    /// The start of the next table, given the order at which this one ends within the slot.
+    pub(crate) fn next_table(self, end: Option<u64>) -> Option<Self> {
+        end.map(|order| Self { order, ..self })
+            .or_else(|| self.next_slot())
+    }
+
     /// The start of the next slot, if there is one.
     pub(crate) fn next_slot(self) -> Option<Self> {
         let slot = self.slot + 1;

@@ -105,6 +105,10 @@ pub trait Engine: Send + Sync {
     /// into memory beside the old ones.
     fn warm_up(self: Arc<Self>) {}
 
+    /// Starts to load the evicted records if all fit into memory again. Cheap otherwise, so it may
+    /// be called periodically.
+    fn reload(self: Arc<Self>) {}
+
     /// The latest changes.
     fn history(&self) -> &History;
 

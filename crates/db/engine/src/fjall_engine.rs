@@ -2,16 +2,17 @@
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use kv_core::machine::{EXPIRE_CHUNK, Sweep};
 use kv_core::once::answer_key;
-use kv_core::{Command, Effects, Recorded, Recording, Reply, SLOT_COUNT, SlotSet, Touched};
+use kv_core::{Command, Effects, Recorded, Recording, Reply, SlotSet, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use stdx::{ByteSize, LogIndex, Term};
 
+use crate::cache::Cache;
 use crate::checkpoint::Cut;
 use crate::cursor::hash_key;
 use crate::disk::Disk;
@@ -30,11 +31,9 @@ use crate::reply_limit::ReplyLimit;
 use crate::slots::{Located, Slot, WARM_COUNT};
 use crate::snapshot::SnapshotSource;
 use crate::state::State;
-use crate::store::{ChangedList, Checkpoint};
+use crate::store::ChangedList;
 use crate::view::{ReadView, Source};
 
-/// The number of reference bits, one byte each, that mark recently read records.
-const REFERENCED_COUNT: usize = 1 << 20;
 /// Spins on the lock before a reader blocks: 10 to 40 us.
 const READ_SPINS: usize = 1_000;
 /// The interval at which the applier checks whether a checkpoint is waiting for it.
@@ -44,8 +43,6 @@ const LOCK_PERIOD: Duration = Duration::from_millis(10);
 const RUN_COMMANDS_MAX: usize = 128;
 /// A chunk ends once its commands have this many keys, so that all of them stay in the CPU cache.
 const CHUNK_KEYS_MAX: usize = 128;
-/// Slots that one apply scans for records to evict.
-const EVICT_SLOTS: usize = 64;
 
 /// A storage engine that keeps records in memory and checkpoints them into fjall.
 #[derive(Debug)]
@@ -63,9 +60,7 @@ pub struct FjallEngine {
     disk_full: AtomicBool,
     /// See [`Budget`].
     memory_bytes_max: AtomicU64,
-    /// Allocated only once the engine evicts records.
-    referenced: LazyLock<Box<[AtomicU8]>>,
-    evictions: AtomicU64,
+    pub(crate) cache: Cache,
     expired: AtomicU64,
     /// A copy of `CheckpointState::index`, readable during a checkpoint.
     checkpoint_index: AtomicU64,
@@ -87,8 +82,6 @@ pub(crate) struct CheckpointState {
 /// State that only the applier uses.
 #[derive(Debug, Default)]
 pub(crate) struct Applier {
-    /// The slot at which eviction resumes.
-    evict_at: u16,
     /// The changes of the entry being applied.
     changes: Recording,
     /// Started after a listing in an entry had to scan, so that the next one does not.
@@ -138,8 +131,7 @@ impl FjallEngine {
             poisoned: AtomicBool::new(false),
             disk_full: AtomicBool::new(false),
             memory_bytes_max: AtomicU64::new(options.memory_bytes_max.get()),
-            referenced: LazyLock::new(|| (0..REFERENCED_COUNT).map(|_| AtomicU8::new(0)).collect()),
-            evictions: AtomicU64::new(0),
+            cache: Cache::default(),
             expired: AtomicU64::new(0),
             checkpoint_index: AtomicU64::new(checkpointed.get()),
             checkpoints: AtomicU64::new(0),
@@ -192,14 +184,6 @@ impl FjallEngine {
         self.memory_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Marks a record as recently read.
-    pub(crate) fn mark_referenced(&self, hash: u64) {
-        let mark = &self.referenced[reference_of(hash)];
-        if mark.load(Ordering::Relaxed) == 0 {
-            mark.store(1, Ordering::Relaxed);
-        }
-    }
-
     pub(crate) fn check_poisoned(&self) -> Result<(), EngineError> {
         if self.poisoned.load(Ordering::Acquire) {
             return Err(EngineError::Poisoned);
@@ -241,7 +225,7 @@ impl FjallEngine {
         }
         let mut state = self.state.write();
         (state.applied, state.term, state.is_applying) = (index, term, false);
-        self.evict_some(&mut state, &mut applier.evict_at);
+        self.evict_some(&mut state.store);
         let hides = (was_restoring, state.machine.is_restoring());
         if self.barriers.is_open()
             && let Some(barrier) = state.machine.halt().map(<[u8]>::to_vec)
@@ -409,37 +393,6 @@ impl FjallEngine {
         Ok(())
     }
 
-    /// Evicts a few records if memory exceeds its limit.
-    fn evict_some(&self, state: &mut State, evict_at: &mut u16) {
-        let store = &mut state.store;
-        let limit = self.memory_bytes_max();
-        if store.resident_bytes <= limit || store.checkpoint != Checkpoint::Idle {
-            return;
-        }
-        for _ in 0..EVICT_SLOTS {
-            let evicted = store.evict(*evict_at, |hash| {
-                self.referenced[reference_of(hash)].swap(0, Ordering::Relaxed) != 0
-            });
-            self.evictions.fetch_add(evicted, Ordering::Relaxed);
-            *evict_at = (*evict_at + 1) % SLOT_COUNT;
-            if store.resident_bytes <= limit {
-                return;
-            }
-        }
-    }
-
-    /// Evicts records until memory is within its limit, or two passes find nothing to evict.
-    fn evict_to_limit(&self) {
-        for _ in 0..2 * usize::from(SLOT_COUNT) / EVICT_SLOTS {
-            let mut applier = self.apply_lock.lock();
-            let mut state = self.state.write();
-            if state.store.resident_bytes <= self.memory_bytes_max() {
-                return;
-            }
-            self.evict_some(&mut state, &mut applier.evict_at);
-        }
-    }
-
     /// A snapshot of the last checkpoint; the caller holds the checkpoint lock.
     fn stream(&self) -> Result<DiskSnapshot, EngineError> {
         let disk = Arc::clone(&self.state.read().store.disk);
@@ -490,10 +443,6 @@ impl FjallEngine {
     }
 }
 
-fn reference_of(hash: u64) -> usize {
-    usize::try_from(hash).expect("usize has 64 bits") & (REFERENCED_COUNT - 1)
-}
-
 impl Engine for FjallEngine {
     fn applied(&self) -> LogIndex {
         self.state.read().applied
@@ -530,6 +479,7 @@ impl Engine for FjallEngine {
     }
 
     fn view(&self) -> ReadView<'_> {
+        self.admit_if_due();
         ReadView(Source::Fjall(FjallView::new(self)))
     }
 
@@ -606,6 +556,12 @@ impl Engine for FjallEngine {
         self.warm_up_in_background();
     }
 
+    fn reload(self: Arc<Self>) {
+        if self.restart_warm_up() {
+            self.warm_up_in_background();
+        }
+    }
+
     fn history(&self) -> &History {
         &self.history
     }
@@ -676,7 +632,7 @@ impl Engine for FjallEngine {
             checkpoint_index: self.checkpoint_index.load(Ordering::Acquire),
             checkpoints: self.checkpoints.load(Ordering::Relaxed),
             disk_reads: store.disk.reads(),
-            evictions: self.evictions.load(Ordering::Relaxed),
+            evictions: self.cache.evictions(),
             disk_bytes: store.disk.bytes(),
             damaged: store.disk.is_damaged(),
         }

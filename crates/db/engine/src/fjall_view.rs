@@ -76,13 +76,16 @@ impl<'a> FjallView<'a> {
     #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = Located::new(key);
-        let store = self.store();
-        if store.has_evicted() {
-            self.engine.mark_referenced(key.hash);
+        let found = self.store().find(key)?;
+        self.note_read(key, found.as_ref());
+        Ok(found.filter(|it| it.is_visible(key.bytes, self.machine())))
+    }
+
+    #[inline]
+    fn note_read(&self, key: Located<'_>, found: Option<&Found<'_>>) {
+        if let Some(found) = found.filter(|_| self.store().has_evicted()) {
+            self.engine.note_read(self.store(), key, found);
         }
-        Ok(store
-            .find(key)?
-            .filter(|it| it.is_visible(key.bytes, self.machine())))
     }
 
     /// A lower bound on the deadlines of all keys.
@@ -122,10 +125,7 @@ impl<'a> FjallView<'a> {
             let passing = step.into_iter().filter(|key| filter(key));
             page.keys
                 .extend(passing.map(|key| Bytes::copy_from_slice(&key)));
-            at = match next.or(end) {
-                Some(order) => Some(Position { order, ..position }),
-                None => position.next_slot(),
-            };
+            at = position.next_table(next.or(end));
             if left == 0 {
                 break;
             }
@@ -194,16 +194,13 @@ impl<'a> FjallView<'a> {
     /// The record of a key, even if it is hidden.
     pub(crate) fn find_any(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = Located::new(key);
-        if self.store().has_evicted() && is_reserved(key.bytes) {
-            self.engine.mark_referenced(key.hash);
+        if let Some((meta, value)) = self.store().recent_replies.find(key.bytes) {
+            let value = value.into();
+            return Ok(Some(Found { meta, value }));
         }
-        match self.store().recent_replies.find(key.bytes) {
-            Some((meta, value)) => Ok(Some(Found {
-                meta,
-                value: value.into(),
-            })),
-            None => self.store().find(key),
-        }
+        let found = self.store().find(key)?;
+        self.note_read(key, found.as_ref());
+        Ok(found)
     }
 
     pub(crate) fn keys(

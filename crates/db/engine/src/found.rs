@@ -15,6 +15,11 @@ pub struct Found<'a> {
 }
 
 impl Found<'_> {
+    /// Whether it was found in memory, not read from disk.
+    pub(crate) const fn is_resident(&self) -> bool {
+        matches!(self.value, Cow::Borrowed(_))
+    }
+
     /// Whether the record is a user's key that has not expired.
     #[inline]
     pub(crate) fn is_visible(&self, key: &[u8], machine: &StateMachine) -> bool {

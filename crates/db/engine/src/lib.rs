@@ -32,6 +32,8 @@
 //!
 //! `docs/internals/storage.md` has the formats, the safety argument, and figures.
 
+mod admissions;
+mod cache;
 mod checkpoint;
 mod compaction;
 mod compactor;

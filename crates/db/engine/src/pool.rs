@@ -7,6 +7,11 @@ use std::thread;
 
 use parking_lot::Mutex;
 
+/// Fewer allocations are freed at once, within a few milliseconds.
+const DISCARDED_MIN: u64 = 16_384;
+/// While this many values wait to be dropped, callers drop their own.
+const DISCARDED_VALUES_MAX: usize = 64;
+
 /// Does a step of some work, and returns whether more is left.
 type Task = Box<dyn FnMut() -> bool + Send>;
 
@@ -18,7 +23,7 @@ pub(crate) struct Pool {
 }
 
 struct Queue {
-    /// Bounded by the callers: an engine has one task at a time.
+    /// Bounded by the callers, mostly to one task per engine.
     tasks: VecDeque<Task>,
     threads: usize,
 }
@@ -72,6 +77,18 @@ impl Pool {
     }
 }
 
+/// Drops a value that owns about this many allocations, in the background if that takes long.
+pub(crate) fn discard(value: impl Send + 'static, allocations: u64) {
+    static POOL: Pool = Pool::new("engine-free", 1);
+    if allocations >= DISCARDED_MIN && POOL.queue.lock().tasks.len() < DISCARDED_VALUES_MAX {
+        let mut value = Some(value);
+        POOL.submit(move || {
+            drop(value.take());
+            false
+        });
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;
@@ -97,5 +114,20 @@ mod tests {
         let threads: Vec<_> = steps.iter().collect();
         assert_eq!(threads.len(), 300);
         assert!(threads.iter().collect::<HashSet<_>>().len() <= 2);
+    }
+
+    #[test]
+    fn only_a_large_value_is_dropped_by_another_thread() {
+        struct Reporter(mpsc::SyncSender<thread::ThreadId>);
+        impl Drop for Reporter {
+            fn drop(&mut self) {
+                self.0.send(thread::current().id()).unwrap();
+            }
+        }
+        let (sender, droppers) = mpsc::sync_channel(1);
+        discard(Reporter(sender.clone()), DISCARDED_MIN - 1);
+        assert_eq!(droppers.recv().unwrap(), thread::current().id());
+        discard(Reporter(sender), DISCARDED_MIN);
+        assert_ne!(droppers.recv().unwrap(), thread::current().id());
     }
 }

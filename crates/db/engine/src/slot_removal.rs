@@ -138,7 +138,7 @@ impl Store {
             let located = Located { bytes, slot, hash };
             if let Some(stored) = stored.filter(|_| self.slots.find(located).is_none()) {
                 // Cache the record, or `remove` would read it from disk again.
-                self.insert(located, Entry::stored(ON_DISK, bytes, &stored));
+                self.insert(located.place(), Entry::stored(ON_DISK, bytes, &stored));
             }
             count += usize::from(self.remove(located)?.is_some());
             rest.from = key;

@@ -153,13 +153,6 @@ impl Slots {
             .find_mut(key.hash, |entry| entry.key() == key.bytes)
     }
 
-    /// Keeps the entries of a slot for which the predicate holds.
-    pub(crate) fn retain(&mut self, slot: u16, keep: impl FnMut(&mut Entry) -> bool) {
-        if self.slots.get(slot).is_some() {
-            self.slot_mut(slot).retain(keep);
-        }
-    }
-
     /// An iterator that includes all non-empty slots.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Slot> {
         self.slots.iter().map(|(_, slot)| slot)
@@ -232,10 +225,16 @@ impl Slot {
 
     #[inline]
     pub(crate) fn table_mut(&mut self, hash: u64) -> &mut HashTable<Entry> {
+        self.range_mut(order_of(hash))
+    }
+
+    /// The table that covers an order.
+    #[inline]
+    pub(crate) fn range_mut(&mut self, order: u64) -> &mut HashTable<Entry> {
         match self {
             Self::One(table) => table,
             Self::Many(parts) => {
-                let part = parts.part_of(order_of(hash));
+                let part = parts.part_of(order);
                 &mut parts.parts[part].table
             }
         }
@@ -316,18 +315,6 @@ impl Slot {
             .flatten()
     }
 
-    /// Keeps the entries for which the predicate holds.
-    fn retain(&mut self, mut keep: impl FnMut(&mut Entry) -> bool) {
-        match self {
-            Self::One(table) => table.retain(&mut keep),
-            Self::Many(parts) => {
-                for part in &mut parts.parts {
-                    part.table.retain(&mut keep);
-                }
-            }
-        }
-    }
-
     /// The table that covers an order, and the order at which the next table begins.
     pub(crate) fn range(&self, order: u64) -> (&HashTable<Entry>, Option<u64>) {
         match self {
@@ -362,7 +349,7 @@ impl Parts {
         }
         let table = std::mem::take(&mut self.parts[part].table);
         let bit = ORDER_BITS - depth;
-        let (mut zeros, mut ones) = (HashTable::new(), HashTable::new());
+        let [mut zeros, mut ones] = [table.len() / 2; 2].map(HashTable::with_capacity);
         for entry in table {
             let hash = hash_key(entry.key());
             let half = if order_of(hash) >> bit & 1 == 0 {

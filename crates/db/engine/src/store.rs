@@ -20,14 +20,18 @@ use kv_core::collections::is_reserved;
 use kv_core::database::Counts;
 use kv_core::layout::split_value;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, Table};
+use parking_lot::Mutex;
 
 pub(crate) use self::changed::{Changed, ChangedList};
+use crate::admissions::Admissions;
+use crate::cursor::Position;
 use crate::deadlines::Deadlines;
 use crate::disk::{Disk, Saved};
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
 use crate::key_counts::KeyCounts;
 use crate::key_index::KeyIndex;
+use crate::pool::discard;
 use crate::prefetch::Prefetches;
 use crate::recent_replies::RecentReplies;
 use crate::slot_removal::SlotRemoval;
@@ -84,7 +88,7 @@ pub(crate) struct Store {
     pub(crate) deadlines: Deadlines,
     /// Whether a key that isn't in memory doesn't exist.
     pub(crate) complete: bool,
-    /// The stored key at which the warm-up continues. No record was evicted while there is one.
+    /// The stored key at which the warm-up continues. An eviction ends the warm-up.
     pub(crate) unloaded_from: Option<Vec<u8>>,
     /// Whether the disk's contents are obsolete: everything was cleared since, or must be
     /// rewritten. All entries are then dirty, and the store is complete.
@@ -117,6 +121,11 @@ pub(crate) struct Store {
     /// Whether a listing in the current entry had to scan because there was no index.
     pub(crate) lacks_index: bool,
     pub(crate) prefetches: Prefetches,
+    pub(crate) admissions: Mutex<Admissions>,
+    /// The bytes that were admitted since memory was last within its budget.
+    pub(crate) excess_bytes: u64,
+    /// The table at which eviction resumes.
+    pub(crate) clock_hand: Position,
 }
 
 impl Store {
@@ -158,6 +167,9 @@ impl Store {
             index: KeyIndex::default(),
             lacks_index: false,
             prefetches: Prefetches::default(),
+            admissions: Mutex::default(),
+            excess_bytes: 0,
+            clock_hand: Position::default(),
         }
     }
 
@@ -181,24 +193,6 @@ impl Store {
         let mut snapshot_images = self.snapshot_images.take()?;
         snapshot_images.keep_all(std::mem::take(&mut self.slots));
         Some(snapshot_images)
-    }
-
-    /// Marks all entries of a slot as changed, so that the next checkpoint writes them.
-    pub(crate) fn touch(&mut self, slot: u16) {
-        assert_eq!(self.checkpoint, Checkpoint::Idle);
-        self.slots.slot(slot).warm();
-        let (epoch, mut touched) = (self.epoch, Vec::new());
-        self.slots.retain(slot, |entry| {
-            if !entry.is_dirty() {
-                entry.set_flags(entry.flags() | epoch);
-                self.dirty_bytes += entry.memory_bytes();
-                touched.push(Changed::new(slot, crate::cursor::hash_key(entry.key())));
-            }
-            true
-        });
-        for changed in touched {
-            self.note_changed(changed);
-        }
     }
 
     /// Begins a checkpoint: all changes so far become pending.
@@ -253,6 +247,7 @@ impl Store {
         self.checkpoint = Checkpoint::Idle;
         self.checkpoints_ended += 1;
         self.prefetches.invalidate();
+        self.admissions = Mutex::default();
     }
 
     /// Marks the entries among `changed` as dirty in the current epoch, after their checkpoint
@@ -301,22 +296,23 @@ impl Store {
         }
     }
 
-    /// Evicts the clean entries of a slot that `keep` rejects. Returns their number.
-    pub(crate) fn evict(&mut self, slot: u16, keep: impl Fn(u64) -> bool) -> u64 {
+    /// Evicts the clean entries of a table that `keep` rejects. Returns their number.
+    pub(crate) fn evict(&mut self, table: Position, keep: impl Fn(u64) -> bool) -> usize {
         assert_eq!(
             self.checkpoint,
             Checkpoint::Idle,
             "an entry handed over may not be on disk yet"
         );
         if let Some(snapshot_images) = &mut self.snapshot_images {
-            snapshot_images.keep(slot, &self.slots);
+            snapshot_images.keep(table.slot, &self.slots);
         }
         let (mut keys, mut bytes, mut records) = (0, 0, 0);
-        self.slots.retain(slot, |entry| {
+        let slot = self.slots.slot_mut(table.slot);
+        slot.range_mut(table.order).retain(|entry| {
             let stays = entry.is_dirty() || keep(crate::cursor::hash_key(entry.key()));
             if !stays {
                 keys += 1;
-                records += u64::from(!entry.is_tombstone());
+                records += usize::from(!entry.is_tombstone());
                 bytes += entry.memory_bytes();
             }
             stays
@@ -339,14 +335,14 @@ impl Store {
             return Ok(());
         };
         split_value(&stored).ok_or_else(|| self.disk.corrupt("a record's header"))?;
-        self.insert(key, Entry::stored(ON_DISK, key.bytes, &stored));
+        self.insert(key.place(), Entry::stored(ON_DISK, key.bytes, &stored));
         Ok(())
     }
 
-    pub(crate) fn insert(&mut self, key: Located<'_>, entry: Entry) {
+    pub(crate) fn insert(&mut self, (slot, hash): (u16, u64), entry: Entry) {
         self.resident_keys += 1;
         self.resident_bytes += entry.memory_bytes();
-        self.slots.slot_mut(key.slot).insert(key.hash, entry);
+        self.slots.slot_mut(slot).insert(hash, entry);
     }
 
     /// Writes a record whose old version, if any, is in memory.
@@ -363,7 +359,7 @@ impl Store {
             let meta = next(None);
             let entry = Entry::record(epoch, key.bytes, meta, value);
             self.dirty_bytes += entry.memory_bytes();
-            self.insert(key, entry);
+            self.insert(key.place(), entry);
             self.note_changed(Changed::new(key.slot, key.hash));
             self.account_new(key, meta, value);
             return meta;
@@ -614,10 +610,17 @@ impl Table for Store {
 
     fn clear(&mut self) -> Result<(), EngineError> {
         self.snapshot_images = self.last_snapshot_images();
-        self.slots = Slots::default();
-        self.deadlines = Deadlines::default();
+        let count = self.resident_keys + self.deadlines.count();
+        discard(
+            (
+                std::mem::take(&mut self.slots),
+                std::mem::take(&mut self.deadlines),
+            ),
+            count,
+        );
         (self.complete, self.unloaded_from) = (true, None);
         self.replaces_disk = true;
+        self.admissions = Mutex::default();
         (self.keys, self.data_bytes) = (0, 0);
         self.answers = Answers::default();
         self.recent_replies = RecentReplies::default();

@@ -12,7 +12,7 @@ use kv_core::layout::{split_key, split_value};
 use crate::cursor::hash_key;
 use crate::deadlines::Chunk;
 use crate::disk::Disk;
-use crate::entry::{Entry, ON_DISK};
+use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, ON_DISK};
 use crate::error::EngineError;
 use crate::fjall_engine::FjallEngine;
 use crate::pool::Pool;
@@ -57,6 +57,26 @@ impl FjallEngine {
                 })
             })
         });
+    }
+
+    /// Begins another warm-up if the evicted records fit with room to spare. The margin keeps data
+    /// near the budget from being loaded and evicted repeatedly.
+    pub(crate) fn restart_warm_up(&self) -> bool {
+        let fits = |store: &Store| {
+            let needed = store.data_bytes + store.keys * ENTRY_OVERHEAD_BYTES as u64;
+            store.has_evicted()
+                && !store.disk.is_damaged()
+                && needed.max(store.resident_bytes) < self.memory_bytes_max() / 2
+        };
+        if !fits(&self.state.read().store) {
+            return false;
+        }
+        let store = &mut self.state.write().store;
+        let fits = fits(store);
+        if fits {
+            store.unloaded_from = Some(store.disk.slot_prefix(0).to_vec());
+        }
+        fits
     }
 
     /// Loads some of what [`Self::open_lazily`] or a snapshot installation left on disk, within the

@@ -77,8 +77,7 @@ impl Build {
                 }
             }
             seen += table.len();
-            let next = end.map(|order| Position { order, ..position });
-            self.phase = match (next.or_else(|| position.next_slot()), disk) {
+            self.phase = match (position.next_table(end), disk) {
                 (Some(next), _) => Phase::Memory(next),
                 (None, Some(disk)) => Phase::Disk(disk.slot_prefix(0).to_vec()),
                 (None, None) => Phase::Scanned,

@@ -1,6 +1,7 @@
 //! The list of the entries that changed in an epoch.
 
-use super::Store;
+use super::{Checkpoint, Store};
+use crate::cursor::{Position, hash_key};
 
 /// The location of a changed entry: slot and hash, ten bytes without padding.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,6 +36,27 @@ pub(crate) type ChangedList = Vec<Vec<Changed>>;
 const CHANGED_CHUNK: usize = 8_192;
 
 impl Store {
+    /// Marks all entries of a table as changed, so that the next checkpoint writes them. Returns
+    /// the next table.
+    pub(crate) fn touch(&mut self, at: Position) -> Option<Position> {
+        assert_eq!(self.checkpoint, Checkpoint::Idle);
+        let slot = self.slots.slot(at.slot);
+        slot.warm();
+        let ((table, end), mut touched) = (slot.range(at.order), Vec::new());
+        if !table.is_empty() {
+            let table = self.slots.slot_mut(at.slot).range_mut(at.order);
+            for entry in table.iter_mut().filter(|entry| !entry.is_dirty()) {
+                entry.set_flags(entry.flags() | self.epoch);
+                self.dirty_bytes += entry.memory_bytes();
+                touched.push(Changed::new(at.slot, hash_key(entry.key())));
+            }
+        }
+        for changed in touched {
+            self.note_changed(changed);
+        }
+        at.next_table(end)
+    }
+
     #[inline]
     pub(super) fn note_changed(&mut self, changed: Changed) {
         match self.changed.last_mut() {

@@ -189,6 +189,10 @@ impl CheckpointThread {
                     continue;
                 }
                 replica.engine.set_budget(shares.engine);
+                // One group at a time: each budget assumes that the other groups do not grow.
+                if !engine::is_warming_up() {
+                    Arc::clone(&replica.engine).reload();
+                }
                 let past = pasts.entry(replica.group).or_insert_with(Past::default);
                 compress_history(replica, past, history_file);
                 let reclaims = reclaimer.is_due(replica.group, stats);
