@@ -2,7 +2,9 @@
 
 mod sketch;
 
-use self::sketch::{Invalid, Registers, Sketch};
+use std::collections::BTreeMap;
+
+use self::sketch::{DENSE_BYTES, Invalid, Registers, Sketch};
 use super::{Args, Done, Failure, KeySpec, Keyspace, Op, Output, is};
 use crate::limits::HYPERLOGLOG_KEYS_MAX;
 
@@ -13,18 +15,36 @@ pub(super) const OPS: &[Op] = &[
     Op::write(753, "pfdebug", 3, pfdebug).keys(KeySpec::Range(2, 2)),
 ];
 
-fn parse(bytes: Vec<u8>) -> Result<Sketch, Failure> {
+/// The write of a `PFADD`.
+enum Change {
+    Nothing,
+    Bytes(BTreeMap<usize, u8>),
+    Whole(Sketch<'static>),
+}
+
+fn parse(bytes: &[u8]) -> Result<Sketch<'_>, Failure> {
     Sketch::parse(bytes).map_err(|invalid| match invalid {
         Invalid::Header => Failure::fixed("WRONGTYPE Key is not a valid HyperLogLog string value."),
         Invalid::Runs => Failure::fixed("INVALIDOBJ Corrupted HLL object detected"),
     })
 }
 
-fn load(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<Sketch>, Failure> {
-    keyspace.string(key)?.map(parse).transpose()
+/// Reads a key's sketch without copying it.
+fn with_sketch<T>(
+    keyspace: &mut Keyspace<'_>,
+    key: &[u8],
+    read: impl FnOnce(Sketch<'_>) -> T,
+) -> Result<Option<T>, Failure> {
+    keyspace.with_string(key, |bytes| Ok(bytes.map(parse).transpose()?.map(read)))?
 }
 
-fn store(keyspace: &mut Keyspace<'_>, key: &[u8], mut sketch: Sketch) -> Done {
+fn load(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<Sketch<'static>>, Failure> {
+    keyspace.with_string(key, |bytes| {
+        Ok(bytes.map(parse).transpose()?.map(Sketch::into_owned))
+    })?
+}
+
+fn store(keyspace: &mut Keyspace<'_>, key: &[u8], mut sketch: Sketch<'_>) -> Done {
     sketch.invalidate_cache();
     keyspace.notify(b'$', "pfadd", key);
     keyspace.set_string(key, sketch.into_bytes())
@@ -39,30 +59,41 @@ fn union(keyspace: &mut Keyspace<'_>, keys: &Args<'_>) -> Result<(Registers, boo
     }
     let (mut union, mut has_dense) = (Registers::new(), false);
     for key in keys {
-        if let Some(sketch) = load(keyspace, key)? {
+        with_sketch(keyspace, key, |sketch| {
             union.merge(&sketch);
             has_dense |= sketch.is_dense();
-        }
+        })?;
     }
     Ok((union, has_dense))
 }
 
 fn pfadd(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let stored = load(keyspace, args[1])?;
-    let is_new = stored.is_none();
-    let mut sketch = stored.unwrap_or_else(Sketch::empty);
-    let has_changed = sketch.add(&args[2..]) || is_new;
-    if has_changed {
-        store(keyspace, args[1], sketch)?;
+    let (key, elements) = (args[1], &args[2..]);
+    let change = with_sketch(keyspace, key, |mut sketch| match sketch.patch(elements) {
+        Some(bytes) if !bytes.is_empty() => Change::Bytes(bytes),
+        None if sketch.add(elements) => Change::Whole(sketch.into_owned()),
+        _ => Change::Nothing,
+    })?;
+    let change = change.unwrap_or_else(|| {
+        let mut sketch = Sketch::empty();
+        sketch.add(elements);
+        Change::Whole(sketch)
+    });
+    out.integer((!matches!(change, Change::Nothing)).into());
+    match change {
+        Change::Nothing => Ok(()),
+        Change::Bytes(bytes) => {
+            keyspace.notify(b'$', "pfadd", key);
+            keyspace.patch_string(key, DENSE_BYTES, bytes)
+        }
+        Change::Whole(sketch) => store(keyspace, key, sketch),
     }
-    out.integer(has_changed.into());
-    Ok(())
 }
 
 /// Unlike Redis, this does not store the result in the sketch: it stays a read.
 fn pfcount(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     out.integer(match &args[1..] {
-        [key] => load(keyspace, key)?.map_or(0, |sketch| sketch.cardinality()),
+        [key] => with_sketch(keyspace, key, |sketch| sketch.cardinality())?.unwrap_or(0),
         keys => union(keyspace, keys)?.0.cardinality(),
     });
     Ok(())

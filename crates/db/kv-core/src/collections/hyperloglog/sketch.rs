@@ -12,6 +12,9 @@
 //!
 //! The estimator is Otmar Ertl's improved raw estimator, as in Redis.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
 const REGISTERS: usize = 1 << INDEX_BITS;
 const INDEX_BITS: u32 = 14;
 /// The largest value that an element can give a register.
@@ -23,7 +26,7 @@ const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 const CACHE_AT: usize = 8;
 const HEADER_BYTES: usize = 16;
-const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+pub(super) const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
 
 /// The size beyond which a sketch becomes dense: Redis's default `hll-sparse-max-bytes`.
 const SPARSE_BYTES_MAX: usize = 3_000;
@@ -33,6 +36,10 @@ const SHORT_ZERO_RUN_MAX: usize = 64;
 /// The runs that are considered for coalescing after a change. The stored bytes depend on it.
 const COALESCE_STEPS: usize = 5;
 const UNFILTERED_ELEMENTS_MAX: usize = 32;
+/// More elements are cheaper to add to a copy than as a patch.
+const PATCHED_ELEMENTS_MAX: usize = 64;
+/// The bit of the header's last byte that marks the cached cardinality as stale.
+const STALE: u8 = 0x80;
 
 /// Why a string is not a usable sketch.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -43,12 +50,12 @@ pub(super) enum Invalid {
     Runs,
 }
 
-/// A valid sketch.
+/// A valid sketch. It is copied when it first changes.
 #[derive(Clone, Debug)]
-pub(super) struct Sketch(Vec<u8>);
+pub(super) struct Sketch<'b>(Cow<'b, [u8]>);
 
 /// The union of sketches, one byte for each register.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Registers(Vec<u8>);
 
 /// Consecutive registers with one value.
@@ -58,16 +65,16 @@ struct Run {
     length: usize,
 }
 
-impl Sketch {
+impl<'b> Sketch<'b> {
     pub(super) fn empty() -> Self {
         let mut bytes = MAGIC.to_vec();
         bytes.resize(HEADER_BYTES, 0);
         bytes[ENCODING_AT] = SPARSE;
         Run::new(0, REGISTERS).encode(&mut bytes);
-        Self(bytes)
+        Self(bytes.into())
     }
 
-    pub(super) fn parse(bytes: Vec<u8>) -> Result<Self, Invalid> {
+    pub(super) fn parse(bytes: &'b [u8]) -> Result<Self, Invalid> {
         if bytes.len() < HEADER_BYTES || !bytes.starts_with(MAGIC) {
             return Err(Invalid::Header);
         }
@@ -85,7 +92,7 @@ impl Sketch {
             }
             _ => return Err(Invalid::Header),
         }
-        Ok(Self(bytes))
+        Ok(Self(bytes.into()))
     }
 
     pub(super) fn is_dense(&self) -> bool {
@@ -93,7 +100,30 @@ impl Sketch {
     }
 
     pub(super) fn into_bytes(self) -> Vec<u8> {
-        self.0
+        self.0.into_owned()
+    }
+
+    pub(super) fn into_owned(self) -> Sketch<'static> {
+        Sketch(self.into_bytes().into())
+    }
+
+    /// The bytes that [`Self::add`] and, if that changes any, [`Self::invalidate_cache`] would
+    /// write. `None` if the sketch is sparse or the elements are many.
+    pub(super) fn patch(&self, elements: &[&[u8]]) -> Option<BTreeMap<usize, u8>> {
+        if !self.is_dense() || elements.len() > PATCHED_ELEMENTS_MAX {
+            return None;
+        }
+        let mut patch = BTreeMap::new();
+        for (index, value) in elements.iter().map(|element| register_of(element)) {
+            let offsets = [0, 1, 2].map(|nth| HEADER_BYTES + index / 4 * 3 + nth);
+            let mut group = unpack(offsets.map(|at| *patch.get(&at).unwrap_or(&self.0[at])));
+            if group[index % 4] < value {
+                group[index % 4] = value;
+                patch.extend(offsets.into_iter().zip(pack(group)));
+                patch.insert(HEADER_BYTES - 1, self.0[HEADER_BYTES - 1] | STALE);
+            }
+        }
+        Some(patch)
     }
 
     /// Adds elements. Returns true if a register changed.
@@ -103,10 +133,7 @@ impl Sketch {
         let mut filter = is_long.then(|| Registers::of(self));
         let mut has_changed = false;
         for element in elements {
-            let hash = murmur64a(element);
-            let index = usize::try_from(hash % (1 << INDEX_BITS)).expect("an index has 14 bits");
-            let zeros = (hash >> INDEX_BITS | 1 << (64 - INDEX_BITS)).trailing_zeros();
-            let value = u8::try_from(zeros + 1).expect("a hash has 64 bits");
+            let (index, value) = register_of(element);
             if let Some(Registers(known)) = &mut filter {
                 if known[index] >= value {
                     continue;
@@ -120,8 +147,15 @@ impl Sketch {
 
     /// Raises each register to its value in `union`.
     pub(super) fn absorb(&mut self, union: &Registers) {
-        for (index, &value) in union.0.iter().enumerate() {
-            if value != 0 {
+        if self.is_dense() {
+            let mut registers = union.clone();
+            registers.merge(self);
+            return self.set_dense(&registers);
+        }
+        // A sparse lookup is linear, so it is done only for the registers that change.
+        let known = Registers::of(self);
+        for (index, (&value, known)) in union.0.iter().zip(known.0).enumerate() {
+            if value > known {
                 self.raise(index, value);
             }
         }
@@ -129,7 +163,7 @@ impl Sketch {
 
     /// Marks the cached cardinality as stale. Required after registers have changed.
     pub(super) fn invalidate_cache(&mut self) {
-        self.0[HEADER_BYTES - 1] |= 0x80;
+        self.0.to_mut()[HEADER_BYTES - 1] |= STALE;
     }
 
     pub(super) fn cardinality(&self) -> i64 {
@@ -137,22 +171,30 @@ impl Sketch {
         if let cached @ 0.. = i64::from_le_bytes(*cache) {
             return cached;
         }
+        if self.is_dense() {
+            return estimate(&histogram_of(dense_groups(&self.0)));
+        }
         let mut histogram = [0; 64];
-        self.for_each_run(|_, run| histogram[usize::from(run.value)] += run.length);
+        for (_, run, _) in sparse_runs(&self.0) {
+            histogram[usize::from(run.value)] += run.length;
+        }
         estimate(&histogram)
     }
 
     pub(super) fn make_dense(&mut self) {
-        if self.is_dense() {
-            return;
+        if !self.is_dense() {
+            self.set_dense(&Registers::of(self));
         }
-        let mut dense = self.0[..HEADER_BYTES].to_vec();
-        dense[ENCODING_AT] = DENSE;
-        dense.resize(DENSE_BYTES, 0);
-        self.for_each_run(|first, run| {
-            (first..first + run.length).for_each(|index| set_dense(&mut dense, index, run.value));
-        });
-        self.0 = dense;
+    }
+
+    fn set_dense(&mut self, registers: &Registers) {
+        let bytes = self.0.to_mut();
+        bytes[ENCODING_AT] = DENSE;
+        bytes.resize(DENSE_BYTES, 0);
+        let groups = bytes[HEADER_BYTES..].as_chunks_mut().0;
+        for (packed, group) in groups.iter_mut().zip(registers.0.as_chunks().0) {
+            *packed = pack(*group);
+        }
     }
 
     /// The runs of a sparse sketch in the notation of `PFDEBUG DECODE`.
@@ -165,19 +207,6 @@ impl Sketch {
         runs.collect::<Vec<_>>().join(" ")
     }
 
-    /// Calls back with each run and the index of its first register.
-    fn for_each_run(&self, mut see: impl FnMut(usize, Run)) {
-        if self.is_dense() {
-            (0..REGISTERS).for_each(|index| see(index, Run::new(get_dense(&self.0, index), 1)));
-            return;
-        }
-        let mut first = 0;
-        for (_, run, _) in sparse_runs(&self.0) {
-            see(first, run);
-            first += run.length;
-        }
-    }
-
     fn raise(&mut self, index: usize, value: u8) -> bool {
         if !self.is_dense()
             && let Some(changed) = self.raise_sparse(index, value)
@@ -185,9 +214,11 @@ impl Sketch {
             return changed;
         }
         self.make_dense();
-        let changed = get_dense(&self.0, index) < value;
+        let mut group = unpack(self.0[HEADER_BYTES..].as_chunks().0[index / 4]);
+        let changed = group[index % 4] < value;
         if changed {
-            set_dense(&mut self.0, index, value);
+            group[index % 4] = value;
+            self.0.to_mut()[HEADER_BYTES..].as_chunks_mut().0[index / 4] = pack(group);
         }
         changed
     }
@@ -216,7 +247,7 @@ impl Sketch {
         if split.len() > size && self.0.len() + split.len() - size > SPARSE_BYTES_MAX {
             return None;
         }
-        let bytes = &mut self.0;
+        let bytes = self.0.to_mut();
         bytes.splice(at..at + size, split);
         coalesce(bytes, previous);
         Some(true)
@@ -228,18 +259,30 @@ impl Registers {
         Self(vec![0; REGISTERS])
     }
 
-    pub(super) fn of(sketch: &Sketch) -> Self {
+    pub(super) fn of(sketch: &Sketch<'_>) -> Self {
         let mut registers = Self::new();
         registers.merge(sketch);
         registers
     }
 
-    pub(super) fn merge(&mut self, sketch: &Sketch) {
-        sketch.for_each_run(|first, run| {
-            for register in &mut self.0[first..first + run.length] {
-                *register = run.value.max(*register);
+    pub(super) fn merge(&mut self, sketch: &Sketch<'_>) {
+        if sketch.is_dense() {
+            // Unpacking first lets the compiler vectorize the comparison.
+            let groups: Vec<_> = dense_groups(&sketch.0).collect();
+            for (register, value) in self.0.iter_mut().zip(groups.as_flattened()) {
+                *register = u8::max(*register, *value);
             }
-        });
+            return;
+        }
+        let mut first = 0;
+        for (_, run, _) in sparse_runs(&sketch.0) {
+            if run.value != 0 {
+                for register in &mut self.0[first..first + run.length] {
+                    *register = run.value.max(*register);
+                }
+            }
+            first += run.length;
+        }
     }
 
     pub(super) fn values(&self) -> &[u8] {
@@ -247,11 +290,7 @@ impl Registers {
     }
 
     pub(super) fn cardinality(&self) -> i64 {
-        let mut histogram = [0; 64];
-        for &value in &self.0 {
-            histogram[usize::from(value)] += 1;
-        }
-        estimate(&histogram)
+        estimate(&histogram_of(self.0.as_chunks().0.iter().copied()))
     }
 }
 
@@ -319,18 +358,48 @@ fn coalesce(bytes: &mut Vec<u8>, mut at: usize) {
     }
 }
 
-fn get_dense(bytes: &[u8], index: usize) -> u8 {
-    let (at, shift) = (HEADER_BYTES + index * 6 / 8, index * 6 % 8);
-    let pair = u16::from_le_bytes([bytes[at], bytes.get(at + 1).copied().unwrap_or(0)]);
-    (pair >> shift).to_le_bytes()[0] & 0x3f
+/// The register that an element raises, and the value that it raises it to.
+fn register_of(element: &[u8]) -> (usize, u8) {
+    let hash = murmur64a(element);
+    let index = usize::try_from(hash % (1 << INDEX_BITS)).expect("an index has 14 bits");
+    let zeros = (hash >> INDEX_BITS | 1 << (64 - INDEX_BITS)).trailing_zeros();
+    (index, u8::try_from(zeros + 1).expect("a hash has 64 bits"))
 }
 
-fn set_dense(bytes: &mut [u8], index: usize, value: u8) {
-    let (at, shift) = (HEADER_BYTES + index * 6 / 8, index * 6 % 8);
-    let flipped = (u16::from(get_dense(bytes, index) ^ value) << shift).to_le_bytes();
-    for (byte, flip) in bytes[at..].iter_mut().zip(flipped) {
-        *byte ^= flip;
+/// The registers of a dense sketch, four for every three bytes.
+fn dense_groups(bytes: &[u8]) -> impl Iterator<Item = [u8; 4]> {
+    bytes[HEADER_BYTES..]
+        .as_chunks()
+        .0
+        .iter()
+        .copied()
+        .map(unpack)
+}
+
+const fn unpack([low, middle, high]: [u8; 3]) -> [u8; 4] {
+    let bits = u32::from_le_bytes([low, middle, high, 0]);
+    let pairs = bits & 0xfff | bits << 4 & 0x0fff_0000;
+    (pairs & 0x003f_003f | pairs << 2 & 0x3f00_3f00).to_le_bytes()
+}
+
+const fn pack(group: [u8; 4]) -> [u8; 3] {
+    let bits = u32::from_le_bytes(group);
+    let pairs = bits & 0x003f_003f | bits >> 2 & 0x0fc0_0fc0;
+    let [packed @ .., _] = (pairs & 0xfff | pairs >> 4 & 0x00ff_f000).to_le_bytes();
+    packed
+}
+
+/// The number of registers with each value.
+fn histogram_of(groups: impl Iterator<Item = [u8; 4]>) -> [usize; 64] {
+    // Neighbors often have one value, and increments of one counter would wait for each other.
+    let mut counts = [[0_u32; 64]; 4];
+    for group in groups {
+        for (counts, value) in counts.iter_mut().zip(group) {
+            let count = &mut counts[usize::from(value & 0x3f)];
+            *count = count.wrapping_add(1);
+        }
     }
+    core::array::from_fn(|value| counts.iter().map(|it| it[value] as usize).sum())
 }
 
 /// Estimates a cardinality from the number of registers with each value. Only IEEE 754 basic
@@ -422,16 +491,43 @@ mod tests {
         }
         let intact = sketch.into_bytes();
         for at in 0..intact.len() {
-            assert!(Sketch::parse(intact[..at].to_vec()).is_err());
+            assert!(Sketch::parse(&intact[..at]).is_err());
             for byte in 0..=u8::MAX {
                 let mut damaged = intact.clone();
                 damaged[at] = byte;
-                if let Ok(mut sketch) = Sketch::parse(damaged) {
+                if let Ok(mut sketch) = Sketch::parse(&damaged) {
                     sketch.add(&[b"one more"]);
                     assert!(sketch.cardinality() >= 0);
-                    assert!(Sketch::parse(sketch.0).is_ok());
+                    assert!(Sketch::parse(&sketch.0).is_ok());
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_patch_has_the_bytes_that_adding_writes() {
+        let mut sketch = Sketch::empty();
+        sketch.make_dense();
+        for round in 0..2_000_usize {
+            let numbers = (0..round % PATCHED_ELEMENTS_MAX).map(|it| round * 20 + it);
+            let elements: Vec<_> = numbers.map(usize::to_le_bytes).collect();
+            let elements: Vec<_> = elements.iter().map(|it| &it[..]).collect();
+            let (patch, mut bytes) = (sketch.patch(&elements).unwrap(), sketch.0.to_vec());
+            assert_eq!(sketch.add(&elements), !patch.is_empty());
+            for (at, byte) in patch {
+                sketch.invalidate_cache();
+                bytes[at] = byte;
+            }
+            assert!(*sketch.0 == bytes, "round {round}");
+        }
+    }
+
+    #[test]
+    fn registers_are_packed_least_significant_bit_first() {
+        for bit in 0..24 {
+            let ([packed @ .., _], mut group) = ((1_u32 << bit).to_le_bytes(), [0; 4]);
+            group[bit / 6] = 1 << (bit % 6);
+            assert_eq!((unpack(packed), pack(group)), (group, packed));
         }
     }
 }
