@@ -44,6 +44,22 @@ fn generated_ids_follow_the_clock_and_never_decrease() {
 }
 
 #[test]
+fn idle_entries_are_listed_from_among_recent_ones() {
+    let mut server = stream(300, "v");
+    assert_eq!(
+        delivered(&mut server, "XREADGROUP GROUP g a STREAMS s >"),
+        300
+    );
+    server.expect(
+        "XCLAIM s g b 0 1-1 1-200 1-299 IDLE 50 JUSTID => *3 1-1 1-200 1-299
+         XPENDING s g IDLE 50 - + 9 => *3 *4 1-1 b :50 :1 *4 1-200 b :50 :1 *4 1-299 b :50 :1
+         XPENDING s g IDLE 50 1-2 + 1 => *1 *4 1-200 b :50 :1
+         XPENDING s g IDLE 50 1-2 1-199 9 => *0
+         XPENDING s g IDLE 50 - + 9 a => *0",
+    );
+}
+
+#[test]
 fn an_idle_entry_moves_to_another_consumer() {
     let mut server = stream(2, "v");
     assert_eq!(

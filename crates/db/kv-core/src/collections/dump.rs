@@ -79,6 +79,11 @@ fn save(keyspace: &mut Keyspace<'_>, key: &[u8], kind: Kind, dump: &mut Dump) ->
         }
         _ => {
             let (hash, now_ms) = (Hash::new(key, collection), date_ms(keyspace));
+            if !hash.has_deadlines(keyspace) {
+                return hash.fields.scan(keyspace, all, |name, value| {
+                    dump.push(Element::Field(name, value, None)).is_ok()
+                });
+            }
             // A scan borrows the keyspace, so the deadlines are looked up between its steps.
             for rank in 0..hash.fields.len(keyspace) {
                 let mut field = Default::default();

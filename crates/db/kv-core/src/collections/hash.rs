@@ -110,12 +110,16 @@ impl<'a> Hash<'a> {
         Ok(existed)
     }
 
+    pub(super) fn has_deadlines(self, keyspace: &Keyspace<'_>) -> bool {
+        keyspace.len(self.deadlines()) > 0
+    }
+
     pub(super) fn deadline(
         self,
         keyspace: &mut Keyspace<'_>,
         field: &[u8],
     ) -> Result<Option<u64>, Failure> {
-        if keyspace.len(self.deadlines()) == 0 {
+        if !self.has_deadlines(keyspace) {
             return Ok(None);
         }
         let stored = keyspace.get(self.deadlines(), field)?;

@@ -67,7 +67,9 @@ pub(super) fn position(bytes: &[u8], bit: bool, range: Range, is_open: bool) -> 
     };
     let found = search(first / 8, from_bit(first)).or_else(|| {
         let rest = bytes.get(first / 8 + 1..=last / 8)?;
-        let skipped = rest.iter().position(|&byte| byte != flip)?;
+        let blocks = rest.as_chunks::<32>().0.iter();
+        let whole = 32 * blocks.take_while(|it| **it == [flip; 32]).count();
+        let skipped = whole + rest[whole..].iter().position(|&byte| byte != flip)?;
         search(first / 8 + 1 + skipped, u8::MAX)
     });
     let padding = (is_open && !bit).then_some(last + 1);
@@ -212,6 +214,18 @@ mod tests {
                 let zeros = if number < 0 { width - 1 } else { 1 };
                 assert_eq!(count(&bytes, Range::ALL), 80 - zeros);
                 assert_eq!(field.fit(number, Overflow::Fail), None);
+            }
+        }
+    }
+
+    #[test]
+    fn a_single_bit_is_found_anywhere_in_a_long_string() {
+        for (bit, filler) in [(true, 0), (false, 0xff)] {
+            assert_eq!(position(&[filler; 100], bit, Range::ALL, false), None);
+            for at in 0..800 {
+                let mut bytes = [filler; 100];
+                Field::bit(at).set(&mut bytes, bit.into());
+                assert_eq!(position(&bytes, bit, Range::ALL, false), Some(at));
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::id::Id;
-use super::stored::{CONSUMERS, Consumer, GROUPS, Group, Stream};
+use super::stored::{CONSUMERS, Consumer, GROUPS, Group, Pending, Stream};
 use super::{no_group, no_key_or_group, subcommand_syntax};
 use crate::collections::{self, Args, Direction, Done, Failure, Keyspace, Output, integer, is};
 
@@ -62,13 +62,20 @@ fn list_pending(
         Some(Ok(None)) => return Ok(()),
         found => found.transpose()?.flatten(),
     };
-    let mut left = filter.count;
-    for rank in stream.pending_ranks(group, owner, &filter.ids)? {
-        if left == 0 {
-            break;
-        }
+    let mut ranks = stream.pending_ranks(group, owner, &filter.ids)?;
+    let (mut left, now_ms) = (filter.count, stream.now_ms);
+    let is_recent = |pending: Pending| pending.idle_ms(now_ms) < filter.idle_ms_min;
+    while left > 0
+        && let Some(rank) = ranks.next()
+    {
         let (id, pending) = stream.pending_at(group, owner, rank)?;
-        if pending.idle_ms(stream.now_ms) < filter.idle_ms_min {
+        if is_recent(pending) {
+            // Usually most entries are recent, and a scan passes them without a descent for each.
+            if owner.is_none() {
+                stream.scan_pending(ranks.clone(), |_, it| {
+                    is_recent(it) && ranks.next().is_some()
+                })?;
+            }
             continue;
         }
         left -= 1;
