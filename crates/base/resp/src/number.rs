@@ -77,19 +77,34 @@ pub fn format_f64(number: f64) -> String {
             _ => integer.to_string(),
         };
     }
-    let scientific = format!("{number:e}");
-    let Some((mantissa, exponent)) = scientific.split_once('e') else {
-        return scientific;
+    // Finding the digits is most of the work, so every form is made from one conversion.
+    let mut text = format!("{number:e}");
+    let Some(end) = text.bytes().rposition(|byte| byte == b'e') else {
+        return text;
     };
-    let exponent = parse_i64(exponent.as_bytes()).unwrap_or_default();
-    let digits = mantissa.bytes().filter(u8::is_ascii_digit);
+    let exponent = parse_i64(&text.as_bytes()[end + 1..]).unwrap_or_default();
+    let digits = text[..end].bytes().filter(u8::is_ascii_digit);
     // The power of ten of the last digit.
     let scale = digits.fold(exponent + 1, |scale, _| scale - 1);
-    if (-6..=7).contains(&scale) || (scale < 0 && exponent.abs() < 4) {
-        number.to_string()
-    } else {
-        format!("{mantissa}e{exponent:+}")
+    let is_plain = (-6..=7).contains(&scale) || (scale < 0 && exponent.abs() < 4);
+    if !is_plain {
+        if exponent >= 0 {
+            text.insert(end + 1, '+');
+        }
+        return text;
     }
+    text.truncate(end);
+    text.retain(|it| it != '.');
+    let first = usize::from(number < 0.0);
+    match usize::try_from(exponent) {
+        Ok(_) if scale >= 0 => text.extend((0..scale).map(|_| '0')),
+        Ok(exponent) => text.insert(first + exponent + 1, '.'),
+        Err(_) => {
+            (exponent..0).for_each(|_| text.insert(first, '0'));
+            text.insert(first + 1, '.');
+        }
+    }
+    text
 }
 
 #[cfg(test)]
@@ -128,6 +143,26 @@ mod tests {
                 format_u64(number, &mut buffer),
                 number.to_string().as_bytes()
             );
+        }
+    }
+
+    #[test]
+    fn a_double_has_the_shortest_digits_in_either_form() {
+        for digits in 2..=18 {
+            for exponent in -30..30 {
+                let text = format!("{}e{exponent}", &"-12305678901234567"[..digits]);
+                let negative: f64 = text.parse().unwrap();
+                for number in [negative, -negative] {
+                    let found = format_f64(number);
+                    assert_eq!(found.parse(), Ok(number));
+                    if found.contains('e') {
+                        assert_eq!(found.contains('+'), number.abs() >= 1.0);
+                        assert_eq!(found.replace('+', ""), format!("{number:e}"));
+                    } else if found.contains('.') {
+                        assert_eq!(found, number.to_string());
+                    }
+                }
+            }
         }
     }
 }
