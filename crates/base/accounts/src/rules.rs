@@ -290,6 +290,13 @@ impl User {
         Err(denied)
     }
 
+    /// Whether one selector allows both a command and reading every key, as a command needs that
+    /// reads keys which it does not name.
+    #[must_use]
+    pub fn may_read_any_key(&self, asked: &Asked<'_>) -> bool {
+        (self.selectors.iter()).any(|it| it.check(asked).is_ok() && it.covers(b"", Access::READ))
+    }
+
     /// Whether a command that lists keys (`SCAN`, `KEYS`) may reveal this name: one selector must
     /// allow the command and have a pattern that matches the key.
     #[must_use]

@@ -355,3 +355,22 @@ fn rules_about_subcommands_outside_the_catalogue_are_accepted_and_enforced() {
     assert_eq!(check("DOCS"), Err(Denied::Command));
     assert_eq!(check("count"), Ok(()));
 }
+
+#[test]
+fn reading_unnamed_keys_needs_the_selector_that_allows_the_named_ones() {
+    for (rules, expected) in [
+        ("+set ~out %R~*", true),
+        ("(+set ~out %R~*)", true),
+        ("+set ~out", false),
+        ("+set ~out (+set %R~*)", false),
+    ] {
+        let (catalogue, user) = user(rules);
+        let asked = Asked {
+            command: catalogue.find(b"set").unwrap().unwrap(),
+            first_argument: None,
+            keys: &[(1, b"out", Access::WRITE)],
+        };
+        assert_eq!(user.check(&asked), Ok(()));
+        assert_eq!(user.may_read_any_key(&asked), expected, "{rules}");
+    }
+}

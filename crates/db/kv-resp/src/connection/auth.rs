@@ -3,7 +3,7 @@
 use core::sync::atomic::Ordering;
 use std::sync::Arc;
 
-use accounts::commands::{Access, Categories};
+use accounts::commands::Categories;
 use accounts::rules::{Asked, Denied};
 use kv_commands::arguments::text;
 use kv_commands::{Command, Control, Flags, Handler, Spec};
@@ -144,15 +144,16 @@ pub(crate) fn allows(
         .collect();
     // Skip the subcommand, if there is one.
     let first = 1 + usize::from(spec.name.contains('|'));
-    known.user.check(&Asked {
+    let asked = Asked {
         command: index,
         first_argument: request.get(first).map(|it| split(it).1),
         keys: &keys,
-    })?;
+    };
+    known.user.check(&asked)?;
     // The patterns of `SORT BY` and `SORT GET` can name any key.
     let args = || request.iter().collect::<Vec<_>>();
     let reads_any_key = spec.op.is_some_and(|op| (op.reads_unnamed_keys)(&args()));
-    if reads_any_key && !known.user.covers(index, b"", Access::READ) {
+    if reads_any_key && !known.user.may_read_any_key(&asked) {
         return Err(Denied::Key(1));
     }
     let positions = spec.channel_positions(request);
