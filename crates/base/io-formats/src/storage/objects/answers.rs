@@ -36,9 +36,11 @@ pub fn explain(location: &str, error: &Error) -> StorageError {
         Some((_, answer)) => (short(answer), answer.get(..3).and_then(|s| s.parse().ok())),
         None => (innermost(error), None),
     };
+    // The codes of S3 and Google Cloud Storage, and of Azure.
+    let is_object_missing = text.contains("NoSuchKey") || text.contains("BlobNotFound");
     match status {
         Some(401 | 403) => StorageError::Refused { location, reason },
-        Some(404) if !text.contains("NoSuchKey") => StorageError::NoBucket { location, reason },
+        Some(404) if !is_object_missing => StorageError::NoBucket { location, reason },
         Some(408 | 429 | 500..) => StorageError::Away { location, reason },
         None if is_network(error) => StorageError::Away { location, reason },
         _ => StorageError::Failed { location, reason },
@@ -115,6 +117,10 @@ mod tests {
         assert!(refused.advice().unwrap().contains("AWS_ACCESS_KEY_ID"));
         let missing = answer("404 Not Found", "NoSuchBucket");
         assert!(matches!(missing, StorageError::NoBucket { .. }));
+        for code in ["NoSuchKey", "BlobNotFound"] {
+            let missing = answer("404 Not Found", code);
+            assert!(matches!(missing, StorageError::Failed { .. }));
+        }
         assert!(answer("503 Service Unavailable", "SlowDown").is_passing());
         assert!(!answer("400 Bad Request", "EntityTooLarge").is_passing());
         let alone = said("Error performing PUT http://169.254.169.254/latest/api/token in 1s");
