@@ -60,6 +60,7 @@ impl ServeArgs {
         let config = self.into_config()?.node.config;
         let config = config.validate().context(INVALID)?;
         warn_of_mistakes(&config);
+        check_trace_file(&config)?;
         check_security(&config)
     }
 
@@ -179,6 +180,26 @@ fn warn_of_mistakes(config: &Config) {
             "--engine-memory is only {}: is its unit missing?", config.engine_memory
         );
     }
+}
+
+/// A node creates its data directory, but no other directory for its trace.
+fn check_trace_file(config: &Config) -> Result<()> {
+    let path = config
+        .trace_file
+        .as_ref()
+        .map(|it| config.data_dir.join(it));
+    if let Some(dir) = path.as_ref().and_then(|it| it.parent()) {
+        // `..` cannot be resolved before the data directory exists.
+        let is_unknown = !config.data_dir.exists() && dir.starts_with(config.data_dir.join(".."));
+        ensure!(
+            is_unknown || config.data_dir.starts_with(dir) || dir.is_dir(),
+            Hint::new(
+                format!("the directory {} does not exist", dir.display()),
+                "create it, or choose another --trace-file"
+            )
+        );
+    }
+    Ok(())
 }
 
 /// Refuses a certificate that the node's peers would reject, and warns if TLS authenticates no
