@@ -52,8 +52,8 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// While a region catches up after a restart, commands do not replace expired keys: another
-    /// region may have extended their deadlines.
+    /// While a region catches up after a restart, adding to an expired set or counter is refused:
+    /// another region may have extended its deadline. `SET` replaces a key as it always does.
     pub const fn set_catching_up(&mut self, is_catching_up: bool) {
         self.is_catching_up = is_catching_up;
     }

@@ -34,8 +34,8 @@ const LOOK: Timespec = Timespec {
     tv_nsec: 50_000_000,
 };
 
-/// While a program writes output or reports, its status changes at least this often. Nothing else shows
-/// that it works, since the pipe takes much input at once.
+/// While a program writes output or reports, its status changes at least this often. Nothing else
+/// shows that it works, since the pipe takes much input at once.
 const STATUS_PERIOD: Duration = Duration::from_millis(500);
 
 /// Receives a program's output.

@@ -215,7 +215,7 @@ impl Worker {
             false => limits::DRAIN_MAX,
         };
         self.drain_until = Some(Instant::now() + limit);
-        // Such a program may exit with 0 and part of its output, or fail through no fault of its own.
+        // A program that got the signal too may fail, or exit with 0 and part of its output.
         let mut lost = Vec::new();
         for (key, running) in &self.running {
             if running.shares_signals && !running.cancel.is_cancelled() {

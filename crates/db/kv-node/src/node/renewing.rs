@@ -51,7 +51,7 @@ pub(crate) async fn all_renewed(data_dir: &Path) {
     }
 }
 
-/// What this process has done about a lost group.
+/// The steps that this process has taken for a lost group.
 #[derive(Debug, Default)]
 struct Progress {
     has_warned: bool,

@@ -46,7 +46,7 @@ pub enum Access {
     /// It is still loading the store, and cannot tell whether a missing key exists.
     Loading,
     /// It has restarted, and may not know of extended deadlines. It serves everything except writes
-    /// that would replace an expired key.
+    /// that would first discard an expired key's contents.
     CatchingUp,
     /// It serves reads and writes.
     #[default]
