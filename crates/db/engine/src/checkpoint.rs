@@ -128,7 +128,7 @@ impl FjallEngine {
     }
 
     /// Makes the next checkpoint rewrite everything into a new generation if the disk holds many
-    /// obsolete records.
+    /// obsolete records, or has an old layout.
     ///
     /// The LSM compacts only occasionally, and keeps the inputs until the next compaction, so
     /// frequently overwritten data has more than tenfold space amplification. Rewriting a small
@@ -139,8 +139,9 @@ impl FjallEngine {
         let (bytes, evictions) = (store.resident_bytes, self.cache.evictions());
         // Tombstones take memory, and would not be written.
         let needed = store.data_bytes + store.keys * ENTRY_OVERHEAD_BYTES as u64;
+        let is_bloated = store.disk.bytes() > 2 * needed + self.options.outdated_bytes_max.get();
         let is_due = store.complete
-            && store.disk.bytes() > 2 * needed + self.options.outdated_bytes_max.get()
+            && (is_bloated || store.disk.has_old_layout())
             && bytes <= self.options.dirty_bytes_max.get() / 2;
         drop(live);
         if !is_due || self.check_room(bytes).is_err() {

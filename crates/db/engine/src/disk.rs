@@ -14,6 +14,7 @@
 //! two thirds of the CPU time of write batches, and correctness does not depend on the journal.
 
 mod sink;
+mod tables;
 
 use std::fs;
 use std::io::{self, Write};
@@ -23,9 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use fjall::compaction::Leveled;
-use fjall::config::PinningPolicy;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, Slice};
+use fjall::{Database, Keyspace, Slice};
 use kv_core::StateMachine;
 use kv_core::layout::{
     KIND_DEADLINE, KIND_RECORD, KIND_STATE, KIND_SUMMARY, STATE_SLOT, prefix, split_key,
@@ -47,8 +46,6 @@ const FORMAT_VERSION: u32 = 1;
 const MAGIC: &str = "kontiki-engine";
 /// The temporary name of the next `CURRENT`.
 const STAGED: &str = "CURRENT.new";
-/// The number of checkpoints that may await compaction.
-const LEVEL_0_TABLES_MAX: u8 = 8;
 /// The number of attempts to reopen an LSM that was just closed, and the pause between them.
 const REOPEN_ATTEMPTS: u32 = 200;
 const REOPEN_PAUSE: Duration = Duration::from_millis(10);
@@ -442,19 +439,6 @@ impl Drop for Disk {
     }
 }
 
-/// Each checkpoint is a run in level 0. Compacting those rewrites much of the next level, so the
-/// threshold is above fjall's four runs; only reads of non-resident records search them.
-///
-/// Filters and block indexes stay in memory, at about two bytes per key. Each takes up to a
-/// megabyte, so a point read that misses one in the block cache is ten times slower.
-fn keyspace_options() -> KeyspaceCreateOptions {
-    let strategy = Leveled::default().with_l0_threshold(LEVEL_0_TABLES_MAX);
-    KeyspaceCreateOptions::default()
-        .compaction_strategy(Arc::new(strategy))
-        .filter_block_pinning_policy(PinningPolicy::all(true))
-        .index_block_pinning_policy(PinningPolicy::all(true))
-}
-
 fn generation_path(dir: &Path, generation: u64) -> PathBuf {
     dir.join(format!("generation-{generation}"))
 }
@@ -547,7 +531,7 @@ fn open_lsm(path: &Path, options: &Options) -> Result<(Database, Keyspace), Engi
         .open()
         .map_err(failed)?;
     let keyspace = database
-        .keyspace("records", keyspace_options)
+        .keyspace("records", tables::keyspace_options)
         .map_err(failed)?;
     // fjall syncs the contents of its keyspace directories, but not their directory entries.
     files::sync_names_around(keyspace.path()).map_err(file_error("sync", path))?;

@@ -75,7 +75,10 @@ pub(crate) fn load(
         return Ok((store, saved));
     }
     let mut store = read_all(disk, &saved, options)?;
-    store.disk.clear_suspicion()?;
+    if store.disk.is_suspect() {
+        store.disk.verify_tables()?;
+        store.disk.clear_suspicion()?;
+    }
     // Makes a checkpoint due, so that the next open has a summary.
     store.dirty_bytes = u64::from(lacks_summary);
     Ok((store, saved))

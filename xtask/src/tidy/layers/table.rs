@@ -194,7 +194,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "engine",
         uses: "bytes crc32c files fjall foldhash hashbrown kv-core parking_lot rustix stdx \
-            tempfile thiserror tracing",
+            tempfile thiserror tracing xxhash-rust",
         tests_use: "expect-test mimalloc redb",
     },
     Layer {

@@ -217,3 +217,25 @@ fn a_large_slot_that_was_reloaded_is_whole_after_a_checkpoint_that_rewrites_ever
     evict_all(&engine);
     assert_eq!(read(&engine, 0..KEYS / 4), KEYS / 4);
 }
+
+#[test]
+fn a_look_up_in_a_new_checkpoint_reads_only_a_part_of_its_filter_and_index() {
+    let bytes_read = || -> u64 {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    let dir = temporary();
+    let options = Options {
+        cache_bytes: ByteSize::bytes(0),
+        ..Options::default()
+    };
+    let engine = FjallEngine::open(dir.path(), options).unwrap();
+    put(&engine, 0..2 * KEYS, 1);
+    engine.checkpoint().unwrap();
+    limit(&engine, 0);
+    let before = bytes_read();
+    let look_ups = read(&engine, 0..2 * KEYS);
+    // One block each of the filter, the index and the data.
+    let bytes = (bytes_read() - before) / look_ups;
+    assert!((1..16 << 10).contains(&bytes), "{bytes}");
+}

@@ -210,3 +210,45 @@ fn flipped_bits_are_refused_or_harmless() {
     }
     assert!(refused > harmless, "{refused} refused, {harmless} harmless");
 }
+
+/// Only look-ups read a table's filter, so reading all records does not find its damage again.
+#[test]
+fn after_a_read_has_found_damage_every_byte_of_the_tables_is_checked() {
+    let dir = temporary();
+    drop(filled(dir.path()));
+    let marker = dir.path().join("VERIFY");
+    fs::write(&marker, "").unwrap();
+    let is_table = |it: &PathBuf| it.parent().unwrap().ends_with("1/tables");
+    let table = files(dir.path()).into_iter().find(is_table).unwrap();
+    let original = fs::read(&table).unwrap();
+    for at in (0..original.len()).rev().step_by(41).take(100) {
+        let mut damaged = original.clone();
+        damaged[at] ^= 1;
+        fs::write(&table, &damaged).unwrap();
+        assert!(open(dir.path()).is_err(), "byte {at}");
+    }
+    fs::write(&table, &original).unwrap();
+    open(dir.path()).unwrap();
+    assert!(!marker.exists());
+}
+
+#[test]
+fn a_small_generation_with_the_old_layout_is_rewritten_once() {
+    let dir = temporary();
+    let current = dir.path().join("CURRENT");
+    let old = fjall::Database::builder(dir.path().join("generation-1"))
+        .open()
+        .unwrap();
+    (old.keyspace("records", fjall::KeyspaceCreateOptions::default)).unwrap();
+    drop(old);
+    fs::write(&current, "kontiki-engine 1 generation 1\n").unwrap();
+    let expected = crate::snapshots::bytes_of(&filled(dir.path()));
+    let engine = open(dir.path()).unwrap();
+    engine.persist().unwrap();
+    assert!(crate::snapshots::bytes_of(&engine) == expected);
+    assert!(
+        fs::read_to_string(current)
+            .unwrap()
+            .contains("generation 2")
+    );
+}
