@@ -14,6 +14,7 @@ use fjall::AbstractTree as _;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine};
+use crate::paced_sync::PacedSync;
 
 /// A background compaction that ran out of space is retried once free space has grown by a quarter
 /// and by this much.
@@ -29,7 +30,8 @@ impl FjallEngine {
         };
         // Tables are compressed, so either number may be the smaller one.
         self.check_room(live_bytes.min(disk.bytes()))?;
-        let compacted = self.compact_generation(&disk);
+        let pacing = PacedSync::new(disk.keyspace()?.path());
+        let compacted = pacing.during(|| self.compact_generation(&disk));
         if let (Ok(true), Some(resume_at)) = (&compacted, &disk.resume_at_free_bytes) {
             resume_at.store(0, Ordering::Relaxed);
         }
@@ -108,6 +110,9 @@ impl FjallEngine {
         if !self.advance_watermark(disk)? {
             return Ok(false);
         }
+        // The last reference to a table deletes its file. That must not happen under the lock of
+        // `versions`, which every read from disk takes.
+        let _replaced = keyspace.tree.current_version();
         keyspace.major_compact().map_err(disk.failed("compact"))?;
         let is_released = self.advance_watermark(disk)?;
         let mut versions = keyspace.tree.get_version_history_lock();
