@@ -11,7 +11,7 @@
 
 use core::ops::Range;
 
-use kv_core::layout::{header_len, put_header, split_value};
+use kv_core::layout::{HEADER_VERSION, header_len, put_header, split_value};
 use kv_core::{Kind, Meta, Patch, Splice};
 
 use crate::slim_bytes::SlimBytes;
@@ -32,6 +32,9 @@ const PADDING_FIELD: usize = size_of::<u16>();
 const DIRTY: u8 = DIRTY_EVEN | DIRTY_ODD;
 /// The bytes before the key.
 const FRONT: usize = 3;
+
+/// The header of a page without a deadline.
+const PAGE_HEADER: [u8; 4] = [HEADER_VERSION, Kind::Page as u8, 0, 0];
 
 const CACHE_LINE_BYTES: usize = 64;
 /// The cache lines of an ordinary page and its key.
@@ -140,30 +143,39 @@ impl Entry {
         true
     }
 
-    /// Edits a page, which has `value_len` bytes. It moves only if it outgrows its padding, or is
-    /// left with more padding than data.
+    /// The value of a page without a deadline.
     #[inline]
-    pub(crate) fn splice(&mut self, value_len: usize, splice: &Splice<'_>) {
-        let old_end = self.stored_range().end;
-        let (offset, end) = (
-            old_end - value_len,
-            old_end + splice.bytes.len() - splice.range.len(),
-        );
-        let fits = self.is_padded() && (self.0.len() / 2..=self.0.len()).contains(&end);
-        if end != old_end && !fits {
-            return self.splice_into_copy(value_len, splice);
-        }
-        let (start, page) = (splice.range.start, &mut self.0[offset..]);
-        if end != old_end {
-            page.copy_within(splice.range.end..value_len, start + splice.bytes.len());
+    pub(crate) fn page(&self) -> Option<&[u8]> {
+        self.stored_value().strip_prefix(&PAGE_HEADER)
+    }
+
+    /// Edits a [`Self::page`], and returns false for any other entry. It moves only if it outgrows
+    /// its padding, or is left with more padding than data.
+    #[inline]
+    pub(crate) fn splice(&mut self, splice: &Splice<'_>) -> bool {
+        let (stored, is_padded, bytes) = (self.stored_range(), self.is_padded(), &mut *self.0);
+        let Some(old) = bytes[stored.clone()].strip_prefix(&PAGE_HEADER) else {
+            return false;
+        };
+        let (old_len, start, size) = (old.len(), splice.range.start, bytes.len());
+        let end = stored.end + splice.bytes.len() - splice.range.len();
+        let page = &mut bytes[stored.end - old_len..];
+        if end != stored.end {
+            if !is_padded || !(size / 2..=size).contains(&end) {
+                self.splice_into_copy(old_len, splice);
+                return true;
+            }
+            page.copy_within(splice.range.end..old_len, start + splice.bytes.len());
         }
         page[start..][..splice.bytes.len()].copy_from_slice(splice.bytes);
         page[..splice.front.len()].copy_from_slice(&splice.front);
-        if end != old_end {
+        if end != stored.end {
             self.set_end(end);
         }
+        true
     }
 
+    #[inline(never)]
     fn splice_into_copy(&mut self, value_len: usize, splice: &Splice<'_>) {
         let (key, stored) = (self.key(), self.stored_value());
         let (header, page) = stored.split_at(stored.len() - value_len);
@@ -187,11 +199,13 @@ impl Entry {
     /// Prefetches all cache lines of a page, so that the misses overlap.
     #[inline]
     pub(crate) fn prefetch_page(&self) {
-        let (lines, rest) = self.0.as_chunks::<CACHE_LINE_BYTES>();
-        for line in lines.iter().take(PAGE_LINES_MAX) {
-            prefetch(&line[0]);
-        }
-        rest.last().into_iter().for_each(prefetch);
+        prefetch_lines(&self.0);
+    }
+
+    /// Prefetches the line with its key.
+    #[inline]
+    pub(crate) fn prefetch_front(&self) {
+        prefetch(&self.0[0]);
     }
 
     /// Truncates the bytes or pads them with zeros.
@@ -239,7 +253,8 @@ impl Entry {
 
     #[inline]
     fn key_len(&self) -> usize {
-        usize::from(u16::from_le_bytes([self.0[1], self.0[2]]))
+        let front = &self.0[..FRONT];
+        usize::from(u16::from_le_bytes([front[1], front[2]]))
     }
 
     #[inline]
@@ -253,14 +268,16 @@ impl Entry {
         &self.0[self.stored_range()]
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "its callers read the same fields")]
+    #[inline(always)]
     fn stored_range(&self) -> Range<usize> {
-        let start = FRONT + self.key_len();
-        if !self.is_padded() {
-            return start..self.0.len();
+        let (start, bytes) = (FRONT + self.key_len(), &*self.0);
+        if bytes[0] & PADDED == 0 {
+            return start..bytes.len();
         }
-        let padding = u16::from_le_bytes([self.0[start], self.0[start + 1]]);
-        start + PADDING_FIELD..self.0.len() - usize::from(padding)
+        let padding = &bytes[start..start + PADDING_FIELD];
+        let padding = u16::from_le_bytes([padding[0], padding[1]]);
+        start + PADDING_FIELD..bytes.len() - usize::from(padding)
     }
 
     /// The record; `None` for a tombstone.
@@ -280,13 +297,24 @@ impl Entry {
 
 /// The size of a page's entry that would have `len` bytes without padding; `None` if it gets none.
 ///
-/// From 512 bytes on, the allocator rounds up as much anyway. Coarser sizes are no faster.
+/// These are size classes of the allocator. A page moves twice between two splits.
 #[inline]
 const fn padded_size(len: usize) -> Option<usize> {
     match len + PADDING_FIELD {
-        len @ 129..=1_280 => Some(len.next_multiple_of(128)),
+        len @ 129..=512 => Some(len.next_multiple_of(128)),
+        len @ 513..=1_280 => Some(len.next_multiple_of(256)),
         _ => None,
     }
+}
+
+/// Prefetches as many bytes as an ordinary page has.
+#[inline]
+pub(crate) fn prefetch_lines(bytes: &[u8]) {
+    let (lines, _) = bytes.as_chunks::<CACHE_LINE_BYTES>();
+    for line in &lines[..lines.len().min(PAGE_LINES_MAX)] {
+        prefetch(&line[CACHE_LINE_BYTES - 1]);
+    }
+    bytes.last().into_iter().for_each(prefetch);
 }
 
 /// Prefetches a cache line. Unlike a load, this does not stall later instructions.
@@ -350,7 +378,7 @@ mod tests {
                 match prng.below(20) {
                     0 if entry.replace_in_place(ON_DISK, meta, &page) => {}
                     0 => entry = Entry::record(ON_DISK, b"key", meta, &page),
-                    _ => entry.splice(old_len, &splice),
+                    _ => assert!(entry.splice(&splice)),
                 }
                 entry.set_flags(entry.flags());
                 assert_eq!((entry.key(), entry.flags()), (&b"key"[..], ON_DISK));

@@ -39,7 +39,7 @@ const READ_SPINS: usize = 1_000;
 /// The interval at which the applier checks whether a checkpoint is waiting for it.
 const LOCK_PERIOD: Duration = Duration::from_millis(10);
 /// The commands of a chunk that ends in a run on one collection. The longer the run, the fewer
-/// pages each command copies, and the longer readers wait: here for about 0.1 ms.
+/// pages each command copies, and the longer readers wait: here for 0.1 to 0.5 ms.
 const RUN_COMMANDS_MAX: usize = 128;
 /// A chunk ends once its commands have this many keys, so that all of them stay in the CPU cache.
 const CHUNK_KEYS_MAX: usize = 128;
@@ -265,8 +265,9 @@ impl FjallEngine {
             let mut count_max = WARM_COUNT;
             while chunk.len() < count_max && keys.len() < CHUNK_KEYS_MAX && !commands.is_empty() {
                 let command = Command::decode(&mut commands).map_err(EngineError::Entry)?;
-                let is_repeated = |it: &Located<'_>| {
-                    matches!(command, Command::Call(_)) && command.first_key() == Some(it.bytes)
+                let is_repeated = |it: &Located<'_>| match &command {
+                    Command::Call(call) => call.keys().first() == Some(&it.bytes),
+                    _ => false,
                 };
                 let mut key = located.last().copied().flatten().filter(is_repeated);
                 count_max = RUN_COMMANDS_MAX;

@@ -7,9 +7,10 @@
 
 use hashbrown::HashTable;
 use kv_core::hash_slot;
+use kv_core::limits::PEEKED_PAGES_MAX;
 
 use crate::cursor::{ORDER_BITS, hash_key, order_of};
-use crate::entry::Entry;
+use crate::entry::{Entry, prefetch_lines};
 use crate::per_slot::PerSlot;
 
 /// A part is split when it has more entries than this.
@@ -124,25 +125,28 @@ impl Slots {
         })
     }
 
-    /// [`Self::find_page`] for many keys. All their lines are requested before any is read.
-    pub(crate) fn find_all(&self, keys: &[&[u8]], mut visit: impl FnMut(Option<&Entry>)) {
-        for keys in keys.chunks(WARM_COUNT) {
-            let mut located = [Located::default(); WARM_COUNT];
-            for (located, key) in located.iter_mut().zip(keys) {
-                *located = Located::new(key);
-            }
-            let (located, mut entries) = (&located[..keys.len()], [None; WARM_COUNT]);
-            for (entry, key) in entries.iter_mut().zip(located) {
-                *entry = self.slot(key.slot).table(key.hash).find(key.hash, |_| true);
-            }
-            // The buckets are read first, and together.
-            let found = entries.iter().flatten();
-            std::hint::black_box(found.clone().fold(0, |sum, entry| sum ^ entry.len()));
-            found.for_each(|entry| entry.prefetch_page());
-            for (entry, key) in entries.iter().zip(located) {
-                let entry = entry.filter(|entry| entry.key() == key.bytes);
-                visit(entry.or_else(|| self.find_page(*key)));
-            }
+    /// [`Self::find_page`] for many keys. The next page is prefetched while one is visited.
+    pub(crate) fn find_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+        let mut entries = [None; PEEKED_PAGES_MAX];
+        for (entry, key) in entries.iter_mut().zip(keys) {
+            let Located { slot, hash, .. } = Located::new(key);
+            *entry = self.slot(slot).table(hash).find(hash, |_| true);
+        }
+        // The buckets are read first, and together.
+        let found = entries[..keys.len().min(PEEKED_PAGES_MAX)].iter().flatten();
+        std::hint::black_box(found.clone().fold(0, |sum, entry| sum ^ entry.len()));
+        found.for_each(|entry| entry.prefetch_front());
+        let mut pages = [None; PEEKED_PAGES_MAX];
+        for ((page, entry), key) in pages.iter_mut().zip(entries).zip(keys) {
+            let entry = entry.filter(|entry| entry.key() == *key);
+            let entry = entry.or_else(|| self.find_page(Located::new(key)));
+            *page = entry.and_then(Entry::page);
+        }
+        let mut ahead = pages.iter().map(|page| page.unwrap_or_default());
+        ahead.next().into_iter().for_each(prefetch_lines);
+        for (page, _) in pages.iter().zip(keys) {
+            ahead.next().into_iter().for_each(prefetch_lines);
+            visit(*page);
         }
     }
 

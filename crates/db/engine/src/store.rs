@@ -328,7 +328,15 @@ impl Store {
     /// Loads a record that is only on disk.
     #[inline]
     fn load(&mut self, key: Located<'_>) -> Result<(), EngineError> {
-        if self.complete || self.slots.find(key).is_some() {
+        match self.complete {
+            true => Ok(()),
+            false => self.load_if_absent(key),
+        }
+    }
+
+    #[inline(never)]
+    fn load_if_absent(&mut self, key: Located<'_>) -> Result<(), EngineError> {
+        if self.slots.find(key).is_some() {
             return Ok(());
         }
         let Some(stored) = self.disk.get(key.slot, key.bytes)? else {
@@ -455,11 +463,8 @@ impl Table for Store {
         Ok(found.map(|(meta, value)| Record { meta, value }))
     }
 
-    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
-        self.slots.find_all(keys, |entry| {
-            let found = entry.and_then(Entry::value);
-            visit(found.map(|(meta, value)| Record { meta, value }));
-        });
+    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+        self.slots.find_pages(keys, visit);
     }
 
     fn slot(key: Located<'_>) -> u16 {
@@ -539,9 +544,7 @@ impl Table for Store {
         value: &[u8],
         first: impl FnOnce() -> u64,
     ) -> Result<u64, EngineError> {
-        if !self.complete {
-            self.load(key)?;
-        }
+        self.load(key)?;
         if self.recent_replies.find(key.bytes).is_some() {
             self.settle_answers();
         }

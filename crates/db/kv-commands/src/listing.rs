@@ -310,7 +310,7 @@ impl Walk {
             ));
         }
         for item in &page.items {
-            if listed.is_none_or(|kind| kind == item.meta.kind) {
+            if listed.is_none_or(|kind| kind == item.meta.kind.data_type()) {
                 self.add(&item.key, is_visible)?;
             }
         }
@@ -328,7 +328,7 @@ impl Walk {
         for reply in replies {
             match (reply, self.untyped.pop()) {
                 (Reply::Seen(seen), Some(key)) => {
-                    let kind = seen.record.as_ref().map(|(meta, _)| meta.kind);
+                    let kind = seen.record.as_ref().map(|(meta, _)| meta.kind.data_type());
                     self.keys.extend((kind == self.kind()).then_some(key));
                 }
                 (Reply::Error(error), _) => return Err(CommandError::of_reply(*error, "scan")),

@@ -371,6 +371,13 @@ impl Recording {
 
     #[inline]
     fn touch(&mut self, slot: u16, key: &[u8]) {
+        if self.touched.is_some() {
+            self.touch_tracked(slot, key);
+        }
+    }
+
+    #[cold]
+    fn touch_tracked(&mut self, slot: u16, key: &[u8]) {
         if let Some(touched) = &mut self.touched
             && touched.slots.contains(slot)
         {

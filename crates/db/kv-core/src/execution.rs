@@ -180,10 +180,8 @@ impl<T: Table> Records for Execution<'_, T> {
         Ok(record.map(|record| (record.meta, Cow::Borrowed(record.value))))
     }
 
-    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Found<'_>>)) {
-        self.table.peek_all(keys, &mut |record| {
-            visit(record.map(|it| (it.meta, Cow::Borrowed(it.value))));
-        });
+    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+        self.table.peek_pages(keys, visit);
     }
 
     fn id_salt(&self, key: &[u8]) -> u64 {

@@ -130,6 +130,9 @@ pub const MATCHING_KEYS_MAX: usize = 1 << 24;
 /// The most keys of one `PFCOUNT` or `PFMERGE`.
 pub const HYPERLOGLOG_KEYS_MAX: usize = 10_000;
 
+/// The most keys of [`crate::Table::peek_pages`]: about the cache misses that a CPU has in flight.
+pub const PEEKED_PAGES_MAX: usize = 16;
+
 /// The longest text of a number that is parsed as a float.
 pub const FLOAT_TEXT_BYTES_MAX: usize = 5 * 1_024 - 1;
 

@@ -95,7 +95,7 @@ impl StateMachine {
     pub(crate) fn at(time: ClusterTime) -> Self {
         Self {
             time,
-            allowance: Allowance::new(Rules::NEWEST),
+            allowance: Allowance::new(Rules::OUTSIDE_LOG),
             ..Self::default()
         }
     }
@@ -403,7 +403,7 @@ impl StateMachine {
         &mut self,
         table: &mut T,
         commands: &[Command<'_>],
-        mut replies: Option<&mut Vec<Reply>>,
+        replies: Option<&mut Vec<Reply>>,
     ) -> Result<usize, T::Error> {
         let run = &commands[..run_length(commands)];
         // Writes to one key are all refused, or none is.
@@ -418,11 +418,8 @@ impl StateMachine {
             allowance: &mut self.allowance,
             wanted: replies.is_some(),
         };
-        let mut count = 0;
-        while count < run.len() {
-            count += execution.apply_run(&run[count..], replies.as_deref_mut())?;
-        }
-        Ok(count)
+        execution.apply_runs(run, replies)?;
+        Ok(run.len())
     }
 }
 

@@ -57,13 +57,10 @@ impl Table for MapTable {
             .map(|(meta, value)| Record { meta: *meta, value }))
     }
 
-    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
+    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
         for key in keys {
-            visit(
-                self.0
-                    .get(*key)
-                    .map(|(meta, value)| Record { meta: *meta, value }),
-            );
+            let found = self.0.get(*key).filter(|(meta, _)| meta.kind == Kind::Page);
+            visit(found.map(|(_, value)| &value[..]));
         }
     }
 

@@ -38,9 +38,14 @@ pub fn format_i64(number: i64) -> String {
 #[must_use]
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
     // Most scores are whole numbers, and up to 15 digits are exact.
-    if (1..=15).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
-        let digits = text.iter().map(|digit| u64::from(digit - b'0'));
-        return Some(digits.fold(0, |number, digit| number * 10 + digit) as f64);
+    let append = |number: u64, byte: &u8| {
+        let digit = u64::from(*byte).wrapping_sub(b'0'.into());
+        (digit < 10).then(|| number.wrapping_mul(10).wrapping_add(digit))
+    };
+    if (1..=15).contains(&text.len())
+        && let Some(number) = text.iter().try_fold(0, append)
+    {
+        return Some(number as f64);
     }
     let (number, is_in_range) = parse_c_double(text)?;
     is_in_range.then_some(number)

@@ -152,8 +152,8 @@ pub trait Records {
         self.get(key)
     }
 
-    /// See [`crate::Table::peek_all`].
-    fn peek_all(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(Option<Found<'_>>)) {}
+    /// See [`crate::Table::peek_pages`].
+    fn peek_pages(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(Option<&[u8]>)) {}
 
     /// A number that differs each time that an absent key is created. Only writes need it.
     fn id_salt(&self, _key: &[u8]) -> u64 {
@@ -167,7 +167,7 @@ pub trait Records {
 
     /// The rules that commands follow.
     fn rules(&self) -> crate::batch::Rules {
-        crate::batch::Rules::NEWEST
+        crate::batch::Rules::OUTSIDE_LOG
     }
 }
 

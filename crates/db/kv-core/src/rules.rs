@@ -16,14 +16,21 @@ pub enum Rules {
     /// writes that cause it. Differences read their small inputs once. A key does not expire
     /// while a cross-shard transaction depends on its comparison.
     BoundedCleanup = 5,
+    /// Pops leave stale entries in the index of a sorted set, which later removals sweep. A key
+    /// between two leaves joins the earlier one.
+    LazyIndex = 6,
 }
 
 impl Rules {
     /// The newest rules that need no feature level.
     pub const LATEST: Self = Self::Versions;
 
-    /// The rules of the highest feature level, and of commands that run outside the log.
-    pub const NEWEST: Self = Self::BoundedCleanup;
+    /// The rules of the highest feature level.
+    pub const NEWEST: Self = Self::LazyIndex;
+
+    /// The rules of commands that run outside the log, as those of scripts do. Their records are
+    /// replicated, so every release with collections must be able to read them.
+    pub(crate) const OUTSIDE_LOG: Self = Self::BoundedCleanup;
 
     /// The rules with this number.
     #[must_use]
@@ -34,6 +41,7 @@ impl Rules {
             3 => Some(Self::BoundedExpiry),
             4 => Some(Self::BoundedGrowth),
             5 => Some(Self::BoundedCleanup),
+            6 => Some(Self::LazyIndex),
             _ => None,
         }
     }

@@ -90,13 +90,6 @@ pub fn crc16(bytes: &[u8]) -> u16 {
 /// The part of a key that decides its slot: the first non-empty `{..}`, else all of it.
 #[must_use]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
-    // The keys of pages and of other databases have their tag at a fixed offset.
-    if let Some([0..=b'z', b'{', high, low, b'}', ..]) = key.strip_prefix(MAGIC)
-        && *high != b'}'
-        && *low != b'}'
-    {
-        return &key[MAGIC.len() + 2..][..2];
-    }
     let Some(open) = key.iter().position(|&byte| byte == b'{') else {
         return key;
     };
@@ -132,8 +125,21 @@ fn without_two_bytes(mut crc: u16) -> u16 {
 }
 
 /// The hash slot of a key, below [`SLOT_COUNT`].
+#[inline]
 #[must_use]
 pub fn hash_slot(key: &[u8]) -> u16 {
+    // The keys of pages and of other databases have their tag at a fixed offset.
+    if let Some(&[0..=b'z', b'{', high, low, b'}', ..]) = key.strip_prefix(MAGIC)
+        && high != b'}'
+        && low != b'}'
+    {
+        return (CRC_TABLES[1][usize::from(high)] ^ CRC_TABLES[0][usize::from(low)]) % SLOT_COUNT;
+    }
+    slot_of_any_key(key)
+}
+
+#[inline(never)]
+fn slot_of_any_key(key: &[u8]) -> u16 {
     crc16(hash_tag(key)) % SLOT_COUNT
 }
 

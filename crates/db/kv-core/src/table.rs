@@ -58,9 +58,9 @@ pub trait Table {
     /// When the storage can't be read.
     fn get(&mut self, key: Self::Key<'_>) -> Result<Option<Record<'_>>, Self::Error>;
 
-    /// Passes the records of some keys to `visit`, in order, faster than one lookup after the
-    /// other. It is only a shortcut: a table may pass `None` for any key, or stop early.
-    fn peek_all(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(Option<Record<'_>>)) {}
+    /// Passes up to [`crate::limits::PEEKED_PAGES_MAX`] pages to `visit`, in order, faster than one
+    /// lookup after the other. It is only a shortcut: a table may pass `None`, or stop early.
+    fn peek_pages(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(Option<&[u8]>)) {}
 
     /// The first records of a listing.
     ///

@@ -22,6 +22,9 @@ pub enum Kind {
     Stream = 7,
     /// A part of a collection. It has version 0, and clients do not see it.
     Page = 8,
+    /// A sorted set whose index may have stale entries. It has its own kind so that releases which
+    /// would take those for members refuse the record. Compare it by [`Self::data_type`].
+    LazySortedSet = 9,
 }
 
 /// A record's metadata.
@@ -58,7 +61,17 @@ impl Kind {
             6 => Some(Self::SortedSet),
             7 => Some(Self::Stream),
             8 => Some(Self::Page),
+            9 => Some(Self::LazySortedSet),
             _ => None,
+        }
+    }
+
+    /// The type that clients see, however it is stored.
+    #[must_use]
+    pub const fn data_type(self) -> Self {
+        match self {
+            Self::LazySortedSet => Self::SortedSet,
+            other => other,
         }
     }
 
@@ -91,7 +104,7 @@ impl Kind {
             Self::Hash => "hash",
             Self::List => "list",
             Self::Set => "set",
-            Self::SortedSet => "zset",
+            Self::SortedSet | Self::LazySortedSet => "zset",
             Self::Stream => "stream",
             Self::Answer | Self::Page => "none",
         }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use accounts::commands::ADMINISTRATION;
 use engine::EngineError;
 use kv_core::layout::{split_value, take_record};
-use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
+use kv_core::{Batch, Command, Kind, Reply, Restore, RestoreStep};
 use kv_node::api::{BackupSource, Monitor, SupplyError};
 use kv_node::node::Feature;
 use kv_node::node::Handle;
@@ -255,12 +255,14 @@ pub(super) async fn restore(
         return Err(Status::invalid_argument(text));
     }
     if let RestoreStep::Records { records } = step
-        && has_collections(records)
-        && !handle.database().supports(Feature::Collections)
+        && let Some(missing) =
+            required_features(records).find(|it| !handle.database().supports(*it))
     {
-        return Err(Status::failed_precondition(
-            "the backup has collections: restore it once every node of the cluster is upgraded",
-        ));
+        return Err(Status::failed_precondition(format!(
+            "the backup needs feature level {}: restore it once every node of the cluster is \
+             upgraded, and runs without a lower --max-feature-level",
+            missing.level()
+        )));
     }
     let reply = handle.admin().restore(id, step).await;
     let reply = reply.map_err(|error| status::of_execute(error, handle))?;
@@ -277,10 +279,14 @@ pub(super) async fn restore(
     })
 }
 
-fn has_collections(mut records: &[u8]) -> bool {
-    let records = core::iter::from_fn(|| take_record(&mut records));
-    let mut kinds = records.filter_map(|(_, stored)| Some(split_value(stored)?.0.kind));
-    kinds.any(|kind| kind.is_collection() || kind == kv_core::Kind::Page)
+fn required_features(mut records: &[u8]) -> impl Iterator<Item = Feature> {
+    core::iter::from_fn(move || take_record(&mut records)).filter_map(|(_, stored)| {
+        match split_value(stored)?.0.kind {
+            Kind::String | Kind::Answer => None,
+            Kind::LazySortedSet => Some(Feature::LazyIndex),
+            _ => Some(Feature::Collections),
+        }
+    })
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-core",
-        uses: "bytes hashbrown libm lz4_flex rdb resp smallvec stdx thiserror xxhash-rust",
+        uses: "bytes libm lz4_flex rdb resp smallvec stdx thiserror xxhash-rust",
         // Itself, with the feature that plants bugs.
         tests_use: "expect-test kv-core sim",
     },

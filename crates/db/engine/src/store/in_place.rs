@@ -44,18 +44,16 @@ impl Store {
         let Some(entry) = self.slots.find_mut(key) else {
             return Ok(());
         };
-        let (flags, Some((meta, old))) = (entry.flags(), entry.value()) else {
-            return Ok(());
-        };
-        if flags & pending != 0 {
-            let page = splice.applied_to(old);
-            return self.put(key, meta, &page);
+        let (flags, old_bytes) = (entry.flags(), entry.memory_bytes());
+        if flags & pending != 0 || !entry.splice(splice) {
+            let copy = entry
+                .value()
+                .map(|(meta, it)| (meta, splice.applied_to(it)));
+            return copy.map_or(Ok(()), |(meta, page)| self.put(key, meta, &page));
         }
-        let old_bytes = entry.memory_bytes();
-        entry.splice(old.len(), splice);
         self.resident_bytes = self.resident_bytes + entry.memory_bytes() - old_bytes;
-        entry.set_flags(flags | epoch);
         if flags & epoch == 0 {
+            entry.set_flags(flags | epoch);
             self.dirty_bytes += entry.len() as u64;
             self.note_changed(Changed::new(key.slot, key.hash));
         }

@@ -213,7 +213,7 @@ impl<W: Write> Printer<W> {
         }
         write!(self.out, "\"{}\" ", self.cut(key, KEY_BYTES_SHOWN))?;
         if meta.kind != Kind::String {
-            write!(self.out, "({:?}) ", meta.kind)?;
+            write!(self.out, "({:?}) ", meta.kind.data_type())?;
         }
         write!(self.out, "version {}", meta.version)?;
         if let Some(at_ms) = expires_ms {

@@ -24,10 +24,10 @@ fn is_visible(key: &[u8]) -> bool {
     !key.ends_with(b"7")
 }
 
-/// The keys that contain a 2 are hashes.
+/// The keys that contain a 2 are sorted sets, in either stored form.
 fn meta_of(key: &[u8]) -> Meta {
     let kind = if key.contains(&b'2') {
-        Kind::Hash
+        [Kind::SortedSet, Kind::LazySortedSet][key.len() % 2]
     } else {
         Kind::String
     };
@@ -144,9 +144,9 @@ fn keys_scan_and_dbsize_cover_exactly_their_slots() {
         let expected = keyspace.keys(|key| is_here(key) && is_visible(key) && key.contains(&b'1'));
         assert_eq!(set_of(&list("KEYS *1*")), expected, "{method:?}");
 
-        let hashes = expected.iter().filter(|key| key.contains(&b'2')).cloned();
+        let sets = expected.iter().filter(|key| key.contains(&b'2')).cloned();
         for (options, expected) in [
-            ("MATCH *1* TYPE hash", hashes.collect()),
+            ("MATCH *1* TYPE zset", sets.collect()),
             ("MATCH *1*", expected),
             ("TYPE unknown", BTreeSet::new()),
         ] {

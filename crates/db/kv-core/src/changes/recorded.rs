@@ -58,8 +58,8 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.get(key)
     }
 
-    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Record<'_>>)) {
-        self.table.peek_all(keys, visit);
+    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+        self.table.peek_pages(keys, visit);
     }
 
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error> {

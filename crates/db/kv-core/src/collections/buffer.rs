@@ -2,19 +2,19 @@
 
 use core::ops::Range;
 
-use hashbrown::HashTable;
-
 use super::node::Node;
 use crate::edits::Splice;
 
 /// The hash tag of a collection's slot, and a hash that is unique within the slot.
 pub(super) type Id = [u8; 18];
 
-/// Up to this many pages are searched linearly: the paths of two maps.
-const UNINDEXED_MAX: usize = 8;
+/// The initial room: the paths of two maps.
+const FRAMES_MIN: usize = 8;
 
-/// The room that a buffer gets beyond that. A run on a large sorted set needs about as much.
-const INDEXED_MIN: usize = 112;
+/// With few collisions, a search is a branch that the CPU predicts.
+const BUCKETS_PER_FRAME: usize = 4;
+
+const NONE: usize = usize::MAX;
 
 /// A buffered page.
 pub(super) struct Frame {
@@ -26,6 +26,8 @@ pub(super) struct Frame {
     pub(super) is_dirty: bool,
     /// The only edit of a page that was not copied.
     splice: Option<Spliced>,
+    /// The previous frame in its bucket, or [`NONE`].
+    previous: usize,
 }
 
 /// A [`Splice`] whose new bytes are in the buffer.
@@ -39,8 +41,8 @@ struct Spliced {
 #[derive(Default)]
 pub(super) struct Buffer {
     frames: Vec<Frame>,
-    /// The positions of all frames, once there are too many to search. It is never iterated.
-    index: HashTable<usize>,
+    /// A chained hash table: the position of the last frame in each bucket, or [`NONE`].
+    buckets: Vec<usize>,
     /// The new bytes of the splices.
     spliced: Vec<u8>,
 }
@@ -48,20 +50,35 @@ pub(super) struct Buffer {
 impl Buffer {
     #[inline]
     pub(super) fn position(&self, id: &Id, page: u64) -> Option<usize> {
-        let is_it = |frame: &Frame| frame.page == page && frame.id == *id;
-        if self.frames.len() <= UNINDEXED_MAX {
-            return self.frames.iter().position(is_it);
+        let mut at = *self.buckets.get(self.bucket(id, page))?;
+        loop {
+            let frame = self.frames.get(at)?;
+            if frame.page == page && frame.id == *id {
+                return Some(at);
+            }
+            at = frame.previous;
         }
-        let is_at = |at: &usize| is_it(&self.frames[*at]);
-        self.index.find(hash(id, page), is_at).copied()
+    }
+
+    /// Makes room for more frames.
+    #[inline(never)]
+    pub(super) fn reserve(&mut self, count: usize) {
+        self.frames.reserve(count.max(FRAMES_MIN));
+        self.buckets = vec![NONE; 1 << (BUCKETS_PER_FRAME * self.frames.capacity()).ilog2()];
+        for at in 0..self.frames.len() {
+            let bucket = self.bucket(&self.frames[at].id, self.frames[at].page);
+            self.frames[at].previous = core::mem::replace(&mut self.buckets[bucket], at);
+        }
     }
 
     /// Adds a clean frame for a page that has none, and returns its position.
+    #[inline]
     pub(super) fn push(&mut self, id: &Id, page: u64, node: Option<Node>) -> usize {
         let at = self.frames.len();
-        if at == 0 {
-            self.frames.reserve(UNINDEXED_MAX);
+        if at == self.frames.capacity() {
+            self.reserve(at);
         }
+        let bucket = self.bucket(id, page);
         self.frames.push(Frame {
             id: *id,
             page,
@@ -69,19 +86,18 @@ impl Buffer {
             expires_ms: 0,
             is_dirty: false,
             splice: None,
+            previous: core::mem::replace(&mut self.buckets[bucket], at),
         });
-        if at >= UNINDEXED_MAX {
-            let rehash = |at: &usize| hash(&self.frames[*at].id, self.frames[*at].page);
-            if at == UNINDEXED_MAX {
-                self.index.reserve(INDEXED_MIN, rehash);
-                for earlier in 0..at {
-                    self.index.insert_unique(rehash(&earlier), earlier, rehash);
-                }
-            }
-            self.index.insert_unique(hash(id, page), at, rehash);
-            self.frames.reserve(INDEXED_MIN.saturating_sub(at + 1));
-        }
         at
+    }
+
+    /// An id is a hash already, so only the page number needs mixing.
+    #[inline]
+    const fn bucket(&self, id: &Id, page: u64) -> usize {
+        let [.., a, b, c, d, e, f, g, h] = *id;
+        let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+        let hash = (seed ^ page).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        hash as usize & self.buckets.len().wrapping_sub(1)
     }
 
     /// Writes a page with a deadline (0: none), or removes it.
@@ -93,19 +109,17 @@ impl Buffer {
         frame.splice = None;
     }
 
-    /// Edits a stored page that has no frame. The new bytes are the concatenation of `parts`.
+    /// Edits a stored page that has no frame. `append` appends the new bytes.
     #[inline]
     pub(super) fn splice(
         &mut self,
         (id, page): (&Id, u64),
         front: [u8; 2],
         range: Range<usize>,
-        parts: &[&[u8]],
+        append: impl FnOnce(&mut Vec<u8>),
     ) {
         let start = self.spliced.len();
-        parts
-            .iter()
-            .for_each(|it| self.spliced.extend_from_slice(it));
+        append(&mut self.spliced);
         let (at, bytes) = (self.push(id, page, None), start..self.spliced.len());
         self.frames[at].is_dirty = true;
         self.frames[at].splice = Some(Spliced {
@@ -142,6 +156,11 @@ impl Buffer {
         &mut self.frames[at]
     }
 
+    #[inline]
+    pub(super) fn node(&self, at: usize) -> Option<&Node> {
+        self.frames[at].node.as_ref()
+    }
+
     /// The node of a frame, which the caller is going to change.
     #[inline]
     pub(super) fn write(&mut self, at: usize) -> Option<&mut Node> {
@@ -153,11 +172,4 @@ impl Buffer {
     pub(super) fn dirty(&self) -> impl Iterator<Item = &Frame> {
         self.frames.iter().filter(|frame| frame.is_dirty)
     }
-}
-
-/// An id is a hash already, so only the page number needs mixing.
-#[inline]
-fn hash(id: &Id, page: u64) -> u64 {
-    let [.., a, b, c, d, e, f, g, h] = *id;
-    u64::from_le_bytes([a, b, c, d, e, f, g, h]) ^ page.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -268,8 +268,8 @@ impl<R: Records + ?Sized> Records for Erased<'_, R> {
         })
     }
 
-    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Found<'_>>)) {
-        self.records.peek_all(keys, visit);
+    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+        self.records.peek_pages(keys, visit);
     }
 
     fn id_salt(&self, key: &[u8]) -> u64 {

@@ -30,13 +30,10 @@ pub(super) fn hashed(name: &[u8]) -> SmallVec<[u8; 64]> {
     prefixed(&hash_of(name), name)
 }
 
-/// Adds some names of a map in hash order to the lookahead.
-pub(super) fn expect_names<'n>(
-    lookahead: &mut Lookahead,
-    map: Map,
-    mut names: impl Iterator<Item = &'n [u8]>,
-) -> bool {
-    names.all(|name| lookahead.expect(map, &hash_of(name), name))
+/// Adds a name of a map in hash order to the lookahead. Returns false if there is no room.
+#[inline]
+pub(super) fn expect_name(lookahead: &mut Lookahead, map: Map, name: &[u8]) -> bool {
+    lookahead.expect(map, &hash_of(name), name)
 }
 
 #[inline]

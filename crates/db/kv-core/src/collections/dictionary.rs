@@ -6,7 +6,7 @@
 
 use core::ops::Range;
 
-use super::cursor::{Page, Scan, expect_names, hashed, name_of};
+use super::cursor::{Page, Scan, expect_name, hashed, name_of};
 use super::lookahead::Lookahead;
 use super::{Args, Collection, Direction, Done, Failure, Keyspace, Map};
 use crate::limits::{COMPACT_ELEMENT_BYTES_MAX, COMPACT_ELEMENTS_MAX};
@@ -21,10 +21,10 @@ pub(super) fn expect_every<const STEP: usize>(
     calls: &[&Args<'_>],
     lookahead: &mut Lookahead,
 ) {
-    let names = calls
-        .iter()
-        .flat_map(|args| args.iter().skip(2).step_by(STEP));
-    expect_names(lookahead, Dictionary(collection).map(), names.copied());
+    for args in calls {
+        let mut names = args.get(2..).unwrap_or_default().chunks(STEP);
+        names.all(|it| expect_name(lookahead, Dictionary(collection).map(), it[0]));
+    }
 }
 
 #[derive(Clone, Copy)]

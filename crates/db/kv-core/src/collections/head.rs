@@ -52,6 +52,14 @@ impl Head {
             .is_some_and(|flags| flags & (HAS_ID | HAS_ALARM) != 0)
     }
 
+    /// The kind of its record.
+    pub(super) fn stored_kind(&self) -> Kind {
+        match self.kind {
+            Kind::SortedSet if !self.header.is_empty() => Kind::LazySortedSet,
+            kind => kind,
+        }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let roots = self.maps.iter().map(|(_, root)| root.view().0.len() + 8);
         let mut buf = Vec::with_capacity(roots.sum::<usize>() + self.header.len() + 40);
@@ -78,7 +86,7 @@ impl Head {
     pub(super) fn decode(kind: Kind, value: &[u8]) -> Option<Self> {
         let (&flags, mut rest) = value.split_first()?;
         let maps = Some(flags & !(HAS_ID | HAS_ALARM)).filter(|maps| *maps <= MAPS_MAX)?;
-        let mut head = Self::new(kind);
+        let mut head = Self::new(kind.data_type());
         if flags & HAS_ID != 0 {
             let (id, tail) = rest.split_first_chunk()?;
             head.id = Some(*id);

@@ -535,7 +535,17 @@ impl<'k> Keyspace<'k> {
         found.or_else(|| self.index.get(key).copied())
     }
 
+    #[inline]
     fn load(&mut self, key: &[u8]) -> Result<usize, Failure> {
+        // Every command of a run opens the same key.
+        match self.entries.first() {
+            Some(first) if self.database == 0 && *first.key == *key => Ok(0),
+            _ => self.load_other(key),
+        }
+    }
+
+    #[inline(never)]
+    fn load_other(&mut self, key: &[u8]) -> Result<usize, Failure> {
         let qualified = qualify(self.database, key);
         let key = &qualified[..];
         if let Some(at) = self.position(key) {

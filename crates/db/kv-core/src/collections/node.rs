@@ -27,6 +27,9 @@ pub(super) const SEPARATOR_BYTES_MAX: usize = 64;
 
 const FRONT: usize = 2;
 
+/// A node is far below 4 GiB.
+const OFFSET_MASK: usize = u32::MAX as usize;
+
 /// Spare capacity of a copied node, so that a typical insertion does not reallocate.
 const SPARE_BYTES: usize = 64;
 
@@ -94,6 +97,13 @@ pub(super) enum Cut {
 }
 
 impl Spot {
+    /// The gap before the first entry.
+    pub(super) const FIRST: Self = Self {
+        position: 0,
+        start: FRONT,
+        end: FRONT,
+    };
+
     pub(super) const fn is_empty(self) -> bool {
         self.start == self.end
     }
@@ -102,13 +112,15 @@ impl Spot {
         self.start..self.end
     }
 
-    /// The offset and new value of the only byte that changes in an inner node's entry, when its
-    /// child's length changes from `old` to `new`. `None` if more than the lowest digit changes.
+    /// The offset and value of the lowest digit of a child's length, in its entry.
     #[inline]
-    pub(super) fn recount(self, old: u64, new: u64) -> Option<(usize, u8)> {
-        let digits = (old | 1).ilog2() as usize / 7 + 1;
-        let byte = new.to_le_bytes()[0] & 0x7f | u8::from(digits > 1) << 7;
-        (old >> 7 == new >> 7).then(|| (self.end - digits, byte))
+    pub(super) fn lowest_digit(self, len: u64) -> (usize, u8) {
+        let byte = len.to_le_bytes()[0];
+        match len {
+            ..0x80 => (self.end - 1, byte),
+            0x80..0x4000 => (self.end - 2, byte | 0x80),
+            _ => (self.end - 1 - len.ilog2() as usize / 7, byte | 0x80),
+        }
     }
 
     /// The gap before the entry.
@@ -130,6 +142,11 @@ impl Child {
     /// a node, so skipping them would mispredict a branch per entry.
     #[inline]
     fn decode_len(value: &[u8]) -> u64 {
+        match *value {
+            [.., 0..0x80, high] => return high.into(),
+            [.., 0..0x80, low, high] => return u64::from(high) << 7 | u64::from(low & 0x7f),
+            _ => {}
+        }
         let mut bytes = value.iter().rev();
         let high = bytes.next().map_or(0, |byte| u64::from(*byte));
         let low = bytes.take_while(|byte| **byte >= 0x80);
@@ -145,8 +162,23 @@ impl Child {
 pub(super) const VARINT_ROOM: usize = size_of::<u128>();
 
 /// Writes a number in LEB128 with a single store, and returns its length.
-#[inline]
-pub(super) fn write_varint(target: &mut [u8], mut number: u64) -> usize {
+#[expect(
+    clippy::inline_always,
+    reason = "a call costs more than a short number"
+)]
+#[inline(always)]
+pub(super) fn write_varint(target: &mut [u8], number: u64) -> usize {
+    let Ok(number @ ..0x4000) = u16::try_from(number) else {
+        return write_long_varint(target, number);
+    };
+    let is_long = number >= 0x80;
+    let bits = number & 0x7f | u16::from(is_long) << 7 | number >> 7 << 8;
+    target[..2].copy_from_slice(&bits.to_le_bytes());
+    1 + usize::from(is_long)
+}
+
+#[inline(never)]
+fn write_long_varint(target: &mut [u8], mut number: u64) -> usize {
     let (mut bits, mut len) = (0, 0);
     while number >= 0x80 {
         bits |= u128::from(number & 0x7f | 0x80) << (8 * len);
@@ -205,19 +237,13 @@ fn take_entry<'n>(rest: &mut &'n [u8]) -> Option<(&'n [u8], &'n [u8])> {
     entry.split_at_checked(key_len)
 }
 
-/// Skips the leading entries that their first eight bytes show to be below a key. Returns their
-/// number, the entries from the last of them on, and those after it.
+/// The first eight bytes of a key, padded with zeros. Keys with different prefixes sort as those do.
 #[inline]
-fn pass_lower<'n>(entries: &'n [u8], key: &[u8]) -> (usize, &'n [u8], &'n [u8]) {
-    let key = key.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
-    let (mut count, mut last, mut rest) = (0, entries, entries);
-    while let Some([key_len @ 8..0x80, value_len @ ..0x80, prefix @ ..]) = rest.first_chunk::<10>()
-        && u64::from_be_bytes(*prefix) < key
-        && let Some(tail) = rest.get(2 + usize::from(*key_len) + usize::from(*value_len)..)
-    {
-        (count, last, rest) = (count + 1, rest, tail);
+pub(super) fn prefix_of(key: &[u8]) -> u64 {
+    match key.first_chunk() {
+        Some(prefix) => u64::from_be_bytes(*prefix),
+        None => (key.iter().rev()).fold(0, |low, byte| low >> 8 | u64::from(*byte) << 56),
     }
-    (count, last, rest)
 }
 
 #[inline(never)]
@@ -297,48 +323,104 @@ impl<'n> NodeRef<'n> {
         Some(self.spot_between(spot.position + 1, before, rest))
     }
 
+    /// The key of its entry in its parent.
+    #[inline]
+    fn separator(self) -> &'n [u8] {
+        let first = self.key_after(Spot::FIRST).unwrap_or_default();
+        &first[..first.len().min(SEPARATOR_BYTES_MAX)]
+    }
+
     /// Returns true if it has a first entry, and the key of that is empty.
     pub(super) fn begins_keyless(self) -> bool {
         self.0.get(FRONT) == Some(&0)
     }
 
+    /// The key of the entry that follows another, if any.
+    #[inline]
+    pub(super) fn key_after(self, spot: Spot) -> Option<&'n [u8]> {
+        Some(take_entry(&mut self.0.get(spot.end..)?)?.0)
+    }
+
+    /// The number of elements below an entry of an inner node.
+    #[inline]
+    pub(super) fn len_in(self, spot: Spot) -> u64 {
+        Child::decode_len(&self.0[..spot.end])
+    }
+
+    /// The last entry from `from` on that is not above a key, or else the gap before `from`. Also
+    /// returns whether its key is equal.
+    #[expect(clippy::inline_always, reason = "the loop of every search")]
+    #[inline(always)]
+    fn last_up_to(self, from: Spot, key: &[u8]) -> (Spot, bool) {
+        let (wanted, mut is_equal) = (prefix_of(key), false);
+        let (mut count, mut start, mut end) = (0_usize, from.start, from.start);
+        'entries: loop {
+            // The node's length bounds these sums. The mask shows the compiler that they fit.
+            while let Some(&[key_len @ 8..0x80, value_len @ ..0x80, ref prefix @ ..]) =
+                self.0.get(end & OFFSET_MASK..(end & OFFSET_MASK) + 10)
+            {
+                if prefix_of(prefix) >= wanted {
+                    match prefix_of(prefix) == wanted {
+                        true => break,
+                        false => break 'entries,
+                    }
+                }
+                let len = 2 + usize::from(key_len) + usize::from(value_len);
+                (count, start, end) = (count.wrapping_add(1), end, end.wrapping_add(len));
+            }
+            let mut rest = self.0.get(end..).unwrap_or_default();
+            match take_entry(&mut rest).map(|(other, _)| compare(other, key)) {
+                Some(Ordering::Greater) | None => break,
+                Some(order) => is_equal = order.is_eq(),
+            }
+            (count, start, end) = (count + 1, end, self.0.len() - rest.len());
+        }
+        let spot = Spot {
+            position: from.position + count.saturating_sub(1),
+            start,
+            end: end.min(self.0.len()).max(start),
+        };
+        (spot, is_equal)
+    }
+
     /// The entry of a leaf with this key, or the gap where it belongs.
     pub(super) fn find(self, key: &[u8]) -> Spot {
-        let (mut position, _, mut rest) = pass_lower(self.body(), key);
-        loop {
-            let before = rest;
-            match take_entry(&mut rest).map(|(other, _)| compare(other, key)) {
-                Some(Ordering::Less) => position += 1,
-                Some(Ordering::Equal) => return self.spot_between(position, before, rest),
-                _ => return self.spot_between(position, before, before),
-            }
+        match self.last_up_to(Spot::FIRST, key) {
+            (spot, false) if !spot.is_empty() => Spot {
+                position: spot.position + 1,
+                start: spot.end,
+                end: spot.end,
+            },
+            (spot, _) => spot,
         }
     }
 
     /// The last child that does not begin above a key, or else the first. `None` if its separator
     /// is truncated and cannot decide.
+    #[inline]
     pub(super) fn find_child(self, key: &[u8]) -> Option<(Spot, Child)> {
-        let (passed, mut chosen, mut rest) = pass_lower(self.body(), key);
-        let mut position = passed.saturating_sub(1);
-        if passed == 0 {
-            take_entry(&mut rest)?;
-        }
-        loop {
-            let before = rest;
-            match take_entry(&mut rest) {
-                Some((separator, _)) if compare(separator, key).is_le() => {
-                    (chosen, position) = (before, position + 1);
-                }
-                _ => break,
-            }
-        }
-        let mut rest = chosen;
+        self.find_child_from(Spot::FIRST, key)
+    }
+
+    /// [`Self::find_child`], given its result for a key that is not greater.
+    pub(super) fn find_child_from(self, from: Spot, key: &[u8]) -> Option<(Spot, Child)> {
+        let (mut spot, _) = self.last_up_to(from, key);
+        let mut rest = self.0.get(spot.start..)?;
         let (separator, value) = take_entry(&mut rest)?;
-        if position > 0 && separator.len() >= SEPARATOR_BYTES_MAX && key.starts_with(separator) {
+        spot.end = self.0.len() - rest.len();
+        let is_truncated = separator.len() >= SEPARATOR_BYTES_MAX;
+        if is_truncated && spot.position > 0 && key.starts_with(separator) {
             return None;
         }
-        let spot = self.spot_between(position, chosen, rest);
         Some((spot, Child::decode(value)?))
+    }
+
+    #[expect(clippy::inline_always, reason = "a call costs as much as its body")]
+    #[inline(always)]
+    pub(super) fn first_child(self) -> Option<(Spot, Child)> {
+        let mut rest = self.body();
+        let child = Child::decode(take_entry(&mut rest)?.1)?;
+        Some((self.spot_between(0, self.body(), rest), child))
     }
 
     /// The child that has a rank, or else the last, and the rank within that child.
@@ -422,7 +504,7 @@ impl Node {
         NodeRef(&self.0)
     }
 
-    /// Sets a mark that stays until an entry is added, removed, moved or given another key.
+    /// Sets a mark that stays as long as every search gives the same entry at the same offset.
     #[inline]
     pub(super) fn mark(&self) -> NodeRef<'_> {
         let is_marked = true;
@@ -438,7 +520,7 @@ impl Node {
         self.1.get().is_marked
     }
 
-    /// Applies a result of [`Spot::recount`].
+    /// Applies a result of [`Spot::lowest_digit`].
     #[inline]
     pub(super) fn set_byte(&mut self, (offset, byte): (usize, u8)) {
         self.0[offset] = byte;
@@ -468,6 +550,24 @@ impl Node {
         gap
     }
 
+    /// Removes the entries that `keep` rejects.
+    #[inline]
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&[u8], &[u8]) -> bool) {
+        let (mut from, mut to, mut count) = (FRONT, FRONT, 0);
+        loop {
+            let mut rest = &self.0[from..];
+            let Some((key, value)) = take_entry(&mut rest) else {
+                break;
+            };
+            let (is_kept, end) = (usize::from(keep(key, value)), self.0.len() - rest.len());
+            // Copying every entry is faster than a branch that cannot be predicted.
+            self.0.copy_within(from..end, to);
+            (from, to, count) = (end, to + is_kept * (end - from), count + is_kept);
+        }
+        self.0.truncate(to);
+        self.set_count(count);
+    }
+
     /// Replaces an entry or a gap by at most one entry.
     pub(super) fn replace(&mut self, spot: Spot, entry: Option<(&[u8], &[u8])>) {
         let count = self.view().count() + usize::from(entry.is_some());
@@ -495,9 +595,21 @@ impl Node {
 
     /// Replaces an entry or a gap by the entry for a child.
     pub(super) fn set_child(&mut self, spot: Spot, child: Child, node: NodeRef<'_>) {
-        let first = node.entries().next().map_or(&[][..], |(key, _)| key);
-        let separator = &first[..first.len().min(SEPARATOR_BYTES_MAX)];
-        self.replace(spot, Some((separator, child.encode().bytes())));
+        self.replace(spot, Some((node.separator(), child.encode().bytes())));
+    }
+
+    /// Updates the separator of a child in place. Returns false if its length has changed.
+    #[inline]
+    pub(super) fn replace_separator(&mut self, spot: Spot, child: NodeRef<'_>) -> bool {
+        let new = child.separator();
+        let old = match &mut self.0[spot.range()] {
+            [len, 0..0x80, rest @ ..] if usize::from(*len) == new.len() => &mut rest[..new.len()],
+            _ => return false,
+        };
+        // The first separator decides no search.
+        self.1.get_mut().is_marked &= spot.position == 0 || old == new;
+        old.copy_from_slice(new);
+        true
     }
 
     /// Updates the entry of a child whose first key is unchanged.

@@ -30,9 +30,17 @@ const PREFIX_BYTES: usize = MAGIC.len() + 5 + 16;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// The key of a page or an alarm.
+#[derive(Clone, Copy)]
 pub(crate) struct PageKey {
     bytes: [u8; PREFIX_BYTES + VARINT_ROOM],
     len: usize,
+}
+
+impl PageKey {
+    #[inline]
+    pub(super) fn set_page(&mut self, page: u64) {
+        self.len = PREFIX_BYTES + write_varint(&mut self.bytes[PREFIX_BYTES..], page);
+    }
 }
 
 impl core::ops::Deref for PageKey {
@@ -75,7 +83,7 @@ fn prefix_of(id: &Id) -> PageKey {
 #[inline(always)]
 pub(super) fn page_key(id: &Id, page: u64) -> PageKey {
     let mut key = prefix_of(id);
-    key.len += write_varint(&mut key.bytes[PREFIX_BYTES..], page);
+    key.set_page(page);
     key
 }
 
@@ -180,7 +188,11 @@ impl<'k> Pages<'k> {
     }
 
     /// A page that the caller may write. One that has no frame gets one only if `copies`.
-    #[inline]
+    #[expect(
+        clippy::inline_always,
+        reason = "a call costs as much as finding a frame"
+    )]
+    #[inline(always)]
     pub(super) fn visit(
         &mut self,
         (id, page): (&Id, u64),
@@ -210,12 +222,14 @@ impl<'k> Pages<'k> {
         Ok((at, self.buffered(at, level)?))
     }
 
+    #[inline(never)]
     fn copy(&mut self, id: &Id, page: u64, level: u8) -> Result<usize, Failure> {
         let node = Node::copy_of(NodeRef(&self.stored(id, page, level)?));
         Ok(self.buffer.push(id, page, Some(node)))
     }
 
     /// Copies a page that is used again after it was spliced.
+    #[inline(never)]
     fn fill(&mut self, at: usize, level: u8) -> Done {
         let (id, page) = (self.buffer.frame(at).id, self.buffer.frame(at).page);
         let stored = Node::copy_of(NodeRef(&self.stored(&id, page, level)?));

@@ -4,10 +4,9 @@
 //! once, and stores it and each changed page once. Its records, replies and effects are those of
 //! its commands applied one by one, so replicas need not agree on where runs begin and end.
 
-use smallvec::SmallVec;
-
 use super::call::transact;
 use super::failure::Failure;
+use super::lookahead::KEYS_MAX;
 use super::output::{Output, refusal};
 use super::{Call, Keyspace, is_reserved};
 use crate::command::Command;
@@ -16,9 +15,9 @@ use crate::opcode::Effect;
 use crate::reply::Reply;
 use crate::table::Table;
 
-/// The most commands of a run with a [lookahead](super::lookahead). Each reads other pages, which
-/// must still be in the CPU cache when they are stored: with 128, `ZADD` takes an eighth longer.
-const LOOKAHEAD_COMMANDS: usize = 16;
+/// After a run has ended early, the next takes twice its commands and this many more. Otherwise
+/// each of many failing commands would look ahead for all the others.
+const RETRY_COMMANDS: usize = 8;
 
 /// The number of leading commands that may form a run.
 pub(crate) fn run_length(commands: &[Command<'_>]) -> usize {
@@ -41,12 +40,27 @@ fn only_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
 }
 
 impl<T: Table> Execution<'_, T> {
-    /// Applies at least the first of some commands that [`run_length`] admits, and returns how many.
+    /// Applies some commands that [`run_length`] admits.
+    pub(crate) fn apply_runs(
+        &mut self,
+        mut commands: &[Command<'_>],
+        mut replies: Option<&mut Vec<Reply>>,
+    ) -> Result<(), T::Error> {
+        let mut count_max = commands.len();
+        while !commands.is_empty() {
+            let count = self.apply_run(&commands[..count_max], replies.as_deref_mut())?;
+            commands = &commands[count..];
+            count_max = commands.len().min(2 * count + RETRY_COMMANDS);
+        }
+        Ok(())
+    }
+
+    /// Applies at least the first command, and returns how many.
     ///
     /// The buffered writes of one command cannot be told from the others'. So if a later command
     /// fails or [cannot be part of a run](super::Keyspace::continue_run), all are discarded, and
     /// those before it run again. No command runs more than twice.
-    pub(crate) fn apply_run(
+    fn apply_run(
         &mut self,
         commands: &[Command<'_>],
         mut replies: Option<&mut Vec<Reply>>,
@@ -76,7 +90,7 @@ impl<T: Table> Execution<'_, T> {
         })?;
         match (outcome, replies) {
             (Ok(writes), _) => writes.apply(self)?,
-            (Err(_), _) if is_interrupted => return self.apply_run(&commands[..count], None),
+            (Err(_), _) if is_interrupted => self.apply_runs(&commands[..count], None)?,
             (Err(failure), Some(replies)) => {
                 // A command that runs alone may have a reply already, and fail in its commit.
                 replies.truncate(replies.len() - count);
@@ -94,19 +108,26 @@ fn look_ahead<'c, 'a>(
     commands: &'c [Command<'a>],
 ) -> Option<&'c [Command<'a>]> {
     let first = as_call(commands.first()?).filter(|it| it.op().expect.is_some())?;
-    let commands = &commands[..commands.len().min(LOOKAHEAD_COMMANDS)];
+    let mut count = 0;
     let looked = keyspace.look_ahead(first.keys().first()?, |keyspace, collection, lookahead| {
-        let calls = commands.iter().filter_map(as_call);
-        let calls: SmallVec<[_; LOOKAHEAD_COMMANDS]> = calls.collect();
+        let (mut calls, mut words) = (Vec::with_capacity(commands.len()), 0);
+        for call in commands.iter().filter_map(as_call) {
+            // No argument after the key adds more than one search, except the count of a pop.
+            words += call.args().len().saturating_sub(2);
+            if words > KEYS_MAX && calls.len() >= 2 {
+                break;
+            }
+            calls.push(call);
+        }
+        count = calls.len();
         for same in calls.chunk_by(|a, b| a.op() == b.op()) {
             if let Some(expect) = same[0].op().expect {
-                let args = same.iter().map(|it| it.args());
-                let args: SmallVec<[_; LOOKAHEAD_COMMANDS]> = args.collect();
+                let args: Vec<_> = same.iter().map(|it| it.args()).collect();
                 expect(keyspace, collection, &args, lookahead);
             }
         }
     });
-    looked.then_some(commands)
+    looked.then_some(&commands[..count])
 }
 
 const fn as_call<'c, 'a>(command: &'c Command<'a>) -> Option<&'c Call<'a>> {

@@ -12,13 +12,19 @@
 //! whole index. They are therefore copied to the backlog, and each alarm removes one batch from the
 //! index, as do some insertions. While there is a backlog, an index entry counts only if the order
 //! confirms it.
+//!
+//! Pops do not touch the index either: they narrow the [window], which makes their entries stale.
+//! When there are too many, removals sweep the index leaf by leaf.
+
+mod window;
 
 use core::ops::Range;
 
 use bytes::BytesMut;
 use smallvec::SmallVec;
 
-use super::cursor::{Page, Scan, expect_names, hashed, prefixed};
+use self::window::Window;
+use super::cursor::{Page, Scan, expect_name, hashed, name_of, prefixed};
 use super::lookahead::Lookahead;
 use super::tree::Path;
 use super::{Collection, Direction, Done, Failure, Keyspace, Map};
@@ -34,6 +40,15 @@ const BATCH_BYTES_AIM: usize = 16 << 10;
 
 /// The date of an alarm for the next log entry.
 const AT_ONCE: u64 = 1;
+
+/// The index may have this many stale entries, and one more for every two members.
+const STALE_ENTRIES_MIN: u64 = 64;
+
+/// The leaves that one step of the sweep reads.
+const SWEEP_LEAVES: usize = 8;
+
+/// A removal may take one step, plus one for this many members.
+const MEMBERS_PER_STEP: u64 = 4;
 
 const SIGN: u64 = 1 << 63;
 
@@ -82,7 +97,8 @@ impl SortedSet {
     ) -> Done {
         self.reorder(keyspace, member, old, score)?;
         if !self.is_compact(keyspace) {
-            keyspace.put(self.index(), &hashed(member), &encode(score).to_be_bytes())?;
+            let value = self.index_value(keyspace, member, score);
+            keyspace.put(self.index(), &hashed(member), &value)?;
         } else if self.len(keyspace) > COMPACT_ELEMENTS_MAX
             || member.len() > COMPACT_ELEMENT_BYTES_MAX
         {
@@ -119,14 +135,20 @@ impl SortedSet {
             old = self.score(keyspace, member)?;
             false
         } else {
-            let found = &mut |encoded: &[u8]| old = Some(split(encoded).0);
-            keyspace.seek(self.index(), &key, &mut path, found)?
+            let mut value = None::<SmallVec<[u8; 16]>>;
+            let found = &mut |it: &[u8]| value = Some(SmallVec::from_slice(it));
+            let has_path = keyspace.seek(self.index(), &key, &mut path, found)?;
+            if let Some(value) = value {
+                old = self.confirm(keyspace, member, &value)?;
+            }
+            has_path
         };
         let new = resolve(old)?;
         match new.filter(|_| new != old) {
             Some(score) if has_path => {
                 self.reorder(keyspace, member, old, score)?;
-                keyspace.put_at(self.index(), &path, &key, &encode(score).to_be_bytes())?;
+                let value = self.index_value(keyspace, member, score);
+                keyspace.put_at(self.index(), &path, &key, &value)?;
             }
             Some(score) => self.replace(keyspace, member, old, score)?,
             None => {}
@@ -143,7 +165,7 @@ impl SortedSet {
         score: Option<f64>,
     ) -> bool {
         let encoded = score.map(|score| encode(score).to_be_bytes());
-        expect_names(lookahead, self.index(), [member].into_iter())
+        expect_name(lookahead, self.index(), member)
             && encoded.is_none_or(|encoded| lookahead.expect(self.order(), &encoded, member))
     }
 
@@ -173,7 +195,9 @@ impl SortedSet {
         if !self.is_compact(keyspace) {
             keyspace.remove(self.index(), &hashed(member))?;
         }
-        keyspace.remove(self.order(), &ordered(score, member))
+        let existed = keyspace.remove(self.order(), &ordered(score, member))?;
+        self.sweep_after(keyspace, 1)?;
+        Ok(existed)
     }
 
     /// Visits a range of existing ranks as [`Self::scan`] does, and removes all of it.
@@ -191,14 +215,20 @@ impl SortedSet {
         let read = |key: &[u8], _: &[u8]| {
             let (score, member) = split(key);
             visit(member, score);
-            hashed(member)
+            prefixed(&[], key)
         };
-        keyspace.remove_with(self.order(), ranks.start, read, |keyspace, key| match self
-            .is_compact(keyspace)
-        {
-            true => Ok(()),
-            false => keyspace.remove(self.index(), &key).map(drop),
-        })
+        keyspace.remove_with(self.order(), ranks.start, read, |keyspace, key| {
+            let window = self.window(keyspace);
+            match self.lazy_end(keyspace, &ranks) {
+                Some(end) if window.admits(&key) => {
+                    let header = window.narrowed(end, &key).encode();
+                    keyspace.set_header(self.0, &header)
+                }
+                _ if self.is_compact(keyspace) => Ok(()),
+                _ => (keyspace.remove(self.index(), &hashed(split(&key).1))).map(drop),
+            }
+        })?;
+        self.sweep_after(keyspace, 1)
     }
 
     /// Removes the members in a range of existing ranks.
@@ -210,7 +240,7 @@ impl SortedSet {
             }
         } else if count > ALARM_ELEMENTS_MAX {
             self.add_to_backlog(keyspace, ranks.clone())?;
-        } else if !self.is_compact(keyspace) {
+        } else if !self.is_compact(keyspace) && !self.narrow_over(keyspace, &ranks)? {
             let mut keys = SmallVec::<[_; 1]>::new();
             self.scan(keyspace, ranks.clone(), Direction::Forward, |member, _| {
                 keys.push(hashed(member));
@@ -220,7 +250,108 @@ impl SortedSet {
                 keyspace.remove(self.index(), key)?;
             }
         }
-        keyspace.remove_range(self.order(), ranks).map(drop)
+        keyspace.remove_range(self.order(), ranks)?;
+        self.sweep_after(keyspace, count)
+    }
+
+    /// Adds the members in a range of ranks to the lookahead, unless popping them skips the index.
+    pub(super) fn expect_popped(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        ranks: Range<u64>,
+        end: Direction,
+        lookahead: &mut Lookahead,
+    ) -> Done {
+        let header = (self.lazy_end(keyspace, &ranks)).map(|_| keyspace.header(self.0).to_vec());
+        let window = header.as_deref().map(Window::decode);
+        keyspace.scan(self.order(), ranks, end, |key, _| {
+            !window.is_some_and(|it| it.admits(key)) && self.expect(lookahead, split(key).1, None)
+        })
+    }
+
+    /// The end at which a range of ranks lies, if removing it may narrow the window.
+    fn lazy_end(self, keyspace: &Keyspace<'_>, ranks: &Range<u64>) -> Option<Direction> {
+        // A header proves that the feature level is enabled, which scripts do not know otherwise.
+        let is_enabled = self.has_window(keyspace) || keyspace.rules() >= Rules::LazyIndex;
+        if !is_enabled || self.is_compact(keyspace) || keyspace.len(self.backlog()) > 0 {
+            None
+        } else if ranks.start == 0 {
+            Some(Direction::Forward)
+        } else {
+            (ranks.end == self.len(keyspace)).then_some(Direction::Backward)
+        }
+    }
+
+    /// Makes the index entries of a range of ranks stale. Returns false if they must be removed.
+    fn narrow_over(self, keyspace: &mut Keyspace<'_>, ranks: &Range<u64>) -> Result<bool, Failure> {
+        let Some(end) = self.lazy_end(keyspace, ranks) else {
+            return Ok(false);
+        };
+        let header = keyspace.header(self.0).to_vec();
+        let (window, mut last) = (Window::decode(&header), None);
+        keyspace.scan(self.order(), ranks.clone(), end, |key, _| {
+            last = window.admits(key).then(|| prefixed(&[], key));
+            last.is_some()
+        })?;
+        if let Some(last) = &last {
+            keyspace.set_header(self.0, &window.narrowed(end, last).encode())?;
+        }
+        Ok(last.is_some())
+    }
+
+    /// Limits the stale entries after some members were removed.
+    fn sweep_after(self, keyspace: &mut Keyspace<'_>, removed: u64) -> Done {
+        for _ in 0..=removed / MEMBERS_PER_STEP {
+            if !self.needs_sweep(keyspace) {
+                break;
+            }
+            self.sweep(keyspace)?;
+        }
+        Ok(())
+    }
+
+    /// While there is a backlog, the lengths do not tell how many entries a sweep would find.
+    fn needs_sweep(self, keyspace: &Keyspace<'_>) -> bool {
+        let len = self.len(keyspace);
+        keyspace.len(self.index()).saturating_sub(len) > STALE_ENTRIES_MIN + len / 2
+            && keyspace.len(self.backlog()) == 0
+            && self.has_window(keyspace)
+    }
+
+    /// Removes the stale entries from the next leaves of the index.
+    fn sweep(self, keyspace: &mut Keyspace<'_>) -> Done {
+        let header = keyspace.header(self.0).to_vec();
+        let mut window = Window::decode(&header);
+        let (start, mut leaves) = (window.cursor, 0);
+        let (mut rank, _) = keyspace.rank(self.index(), &start)?;
+        // A cursor cannot point between members with the same hash.
+        while rank < keyspace.len(self.index()) && (leaves < SWEEP_LEAVES || window.cursor == start)
+        {
+            rank = keyspace
+                .tree(self.index())?
+                .filter_leaf(rank, &mut |key, value| {
+                    window.cursor = key.first_chunk().copied().unwrap_or(start);
+                    !window.is_stale(name_of(key), value)
+                })?;
+            leaves += 1;
+        }
+        if rank >= keyspace.len(self.index()) {
+            window.cursor = [0; 4];
+        }
+        keyspace.set_header(self.0, &window.encode())
+    }
+
+    fn has_window(self, keyspace: &Keyspace<'_>) -> bool {
+        !keyspace.header(self.0).is_empty()
+    }
+
+    fn window<'k>(self, keyspace: &'k Keyspace<'_>) -> Window<'k> {
+        Window::decode(keyspace.header(self.0))
+    }
+
+    fn index_value(self, keyspace: &Keyspace<'_>, member: &[u8], score: f64) -> SmallVec<[u8; 16]> {
+        let score = encode(score).to_be_bytes();
+        self.window(keyspace).value(score, member)
     }
 
     /// The number of elements that sort before this score and member, and whether it is present.
@@ -306,15 +437,20 @@ impl SortedSet {
         member: &[u8],
         encoded: &[u8],
     ) -> Result<Option<f64>, Failure> {
+        if self.window(keyspace).is_stale(member, encoded) {
+            return Ok(None);
+        }
         let (score, _) = split(encoded);
         let exists = keyspace.len(self.backlog()) == 0 || self.rank(keyspace, score, member)?.1;
         Ok(exists.then_some(score))
     }
 
-    /// Removes one batch of the backlog from the index.
+    /// Removes one batch of the backlog from the index. After the last, it sweeps the stale entries
+    /// that are too many for the remaining members.
     pub(super) fn reduce_backlog(self, keyspace: &mut Keyspace<'_>) -> Done {
         let Some((_, batch)) = keyspace.nth(self.backlog(), 0)? else {
-            return Ok(());
+            self.sweep_after(keyspace, 0)?;
+            return self.schedule(keyspace);
         };
         let mut rest = &batch[..];
         while !rest.is_empty() {
@@ -387,9 +523,9 @@ impl SortedSet {
     }
 
     fn schedule(self, keyspace: &mut Keyspace<'_>) -> Done {
-        match keyspace.len(self.backlog()) {
-            0 => Ok(()),
-            _ => keyspace.set_alarm(self.0, AT_ONCE),
+        match keyspace.len(self.backlog()) > 0 || self.needs_sweep(keyspace) {
+            true => keyspace.set_alarm(self.0, AT_ONCE),
+            false => Ok(()),
         }
     }
 }

@@ -168,7 +168,7 @@ fn expect_popped(
         .fold(0, u64::saturating_add);
     let set = SortedSet(set);
     let ranks = window(0..set.len(keyspace), end, 0, count.min(KEYS_MAX as u64));
-    let _reported_by_the_pop = set.scan(keyspace, ranks, end, |it, _| set.expect(ahead, it, None));
+    let _reported_by_the_pop = set.expect_popped(keyspace, ranks, end, ahead);
 }
 
 /// Replaces a key by a sorted set of distinct members, and writes their number. An empty result

@@ -4,6 +4,7 @@
 //! Both follow from the children alone, so the general mutation, [`Tree::splice_range`], works by
 //! rank and serves sorted maps and lists alike. All leaves have the same depth.
 
+mod filter;
 mod path;
 #[cfg(test)]
 mod tests;

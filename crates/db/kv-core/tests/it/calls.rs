@@ -204,15 +204,18 @@ fn a_cross_shard_read_covers_every_key_of_a_call() {
     assert_eq!(stamp(&replica), Reply::Error(ReplyError::Elsewhere));
 }
 
+/// The state that a script reads.
+pub(crate) struct Applied(pub(crate) Replica);
+
+impl Source for Applied {
+    fn read(&mut self, command: &Command<'_>) -> Option<Reply> {
+        let Ok(reply) = self.0.0.execute(&mut self.0.1, command, true);
+        Some(reply)
+    }
+}
+
 /// One step of a client: a command, or a script of several that commits its effects.
 fn random_entry(prng: &mut Prng, leader: &Replica) -> Batch {
-    struct Applied(Replica);
-    impl Source for Applied {
-        fn read(&mut self, command: &Command<'_>) -> Option<Reply> {
-            let Ok(reply) = self.0.0.execute(&mut self.0.1, command, true);
-            Some(reply)
-        }
-    }
     let ops: Vec<_> = Op::all().filter(|op| op.effect != Effect::Reads).collect();
     let lines = (0..=prng.below(4)).map(|_| {
         let (key, at) = (["h", "l", "s", "z"][prng.index(4)], prng.below(300));

@@ -23,7 +23,7 @@ fn tick(replica: &mut Replica, rules: Rules, after_ms: u64) {
     replica.apply_by(rules, after_ms, &Command::Tick, false);
 }
 
-fn words(count: usize, word: impl Fn(usize) -> String) -> String {
+pub(crate) fn words(count: usize, word: impl Fn(usize) -> String) -> String {
     (0..count).map(word).collect::<Vec<_>>().join(" ")
 }
 
@@ -31,11 +31,11 @@ fn pages(replica: &Replica) -> usize {
     replica.1.0.keys().filter(|key| is_reserved(key)).count()
 }
 
-fn bytes(replica: &Replica) -> usize {
+pub(crate) fn bytes(replica: &Replica) -> usize {
     replica.1.0.values().map(|(_, value)| value.len()).sum()
 }
 
-fn bulks(reply: &Reply) -> Vec<Vec<u8>> {
+pub(crate) fn bulks(reply: &Reply) -> Vec<Vec<u8>> {
     let Reply::Output(output) = reply else {
         return Vec::new();
     };

@@ -42,10 +42,11 @@ fn digest(rules: Rules, grow: &str, shrink: &str) -> u64 {
 
 #[test]
 fn the_same_log_builds_the_same_pages_in_every_release() {
-    let [digests, newest] = [Rules::Versions, Rules::NEWEST].map(|rules| {
-        WORKLOADS.map(|(grow, shrink)| format!("{:016x}", digest(rules, grow, shrink)))
-    });
-    assert_eq!(digests, newest);
+    let [digests, bounded, newest] =
+        [Rules::Versions, Rules::BoundedCleanup, Rules::NEWEST].map(|rules| {
+            WORKLOADS.map(|(grow, shrink)| format!("{:016x}", digest(rules, grow, shrink)))
+        });
+    assert_eq!(digests, bounded);
     assert_eq!(
         digests,
         [
@@ -53,6 +54,16 @@ fn the_same_log_builds_the_same_pages_in_every_release() {
             "82d8022c53c6c259",
             "d1ab1de3f1a32b20",
             "1b5507733c6c0322",
+            "a5929589a7056503"
+        ]
+    );
+    assert_eq!(
+        newest,
+        [
+            "2add32b7b1ce8a36",
+            "82d8022c53c6c259",
+            "50cddc66a3d62b81",
+            "a7186e91fb378aef",
             "a5929589a7056503"
         ]
     );

@@ -96,7 +96,9 @@ impl Reader {
             Kind::Hash => ("hlen", "hscan", Paging::Scan, &["Field", "Value"]),
             Kind::Set => ("scard", "sscan", Paging::Scan, &["Member"]),
             Kind::List => ("llen", "lrange", Paging::Index, &["Index", "Element"]),
-            Kind::SortedSet => ("zcard", "zrange", Paging::Rank, &["Member", "Score"]),
+            Kind::SortedSet | Kind::LazySortedSet => {
+                ("zcard", "zrange", Paging::Rank, &["Member", "Score"])
+            }
             Kind::Stream => ("xlen", "xrange", Paging::Id, &["ID", "Fields"]),
             Kind::String | Kind::Answer | Kind::Page => return None,
         };

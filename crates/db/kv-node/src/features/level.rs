@@ -26,6 +26,8 @@ pub enum Feature {
     BoundedGrowth,
     /// Entries that bound the background work of collections.
     BoundedCleanup,
+    /// Sorted sets whose index may keep the entries of popped members.
+    LazyIndex,
 }
 
 impl Feature {
@@ -33,7 +35,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::BoundedCleanup.level();
+    pub const LEVEL_MAX: u32 = Self::LazyIndex.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -47,6 +49,7 @@ impl Feature {
             Self::BoundedExpiry => 7,
             Self::BoundedGrowth => 8,
             Self::BoundedCleanup => 9,
+            Self::LazyIndex => 10,
         }
     }
 }

@@ -114,7 +114,9 @@ impl Host for Shell {
 
     fn rules(&self) -> Rules {
         let features = &self.replica.node.features;
-        if features.has_enabled(Feature::BoundedCleanup) {
+        if features.has_enabled(Feature::LazyIndex) {
+            Rules::LazyIndex
+        } else if features.has_enabled(Feature::BoundedCleanup) {
             Rules::BoundedCleanup
         } else if features.has_enabled(Feature::BoundedGrowth) {
             Rules::BoundedGrowth

@@ -236,14 +236,27 @@ async fn newer_commands_are_refused_until_every_node_supports_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_with_collections_is_refused_until_every_node_supports_them() {
+    assert_not_restored(
+        |it| it.feature_level_max = Feature::Collections.level() - 1,
+        kv_core::Kind::Hash,
+    )
+    .await;
+    assert_not_restored(
+        |it| it.feature_level_max = Feature::LazyIndex.level() - 1,
+        kv_core::Kind::LazySortedSet,
+    )
+    .await;
+}
+
+async fn assert_not_restored(tune: fn(&mut Config), kind: kv_core::Kind) {
     let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = Feature::Collections.level() - 1;
+    cluster.tune = tune;
     cluster.start(n(1)).await;
     cluster.leader().await;
     let _server = crate::watch::open(cluster.nodes.get_mut(&n(1)).unwrap());
     let options = kv::client::Options::new([cluster.address(n(1)).to_owned()]);
     let client = kv::client::Client::new(&options).unwrap();
-    let (mut records, kind) = (Vec::new(), kv_core::Kind::Hash);
+    let mut records = Vec::new();
     let meta = kv_core::Meta {
         kind,
         version: 1,

@@ -53,7 +53,9 @@ impl<'k> Keyspace<'k> {
                     }
                     (None, 0)
                 }
-                Value::Collection(head) => (Some((head.kind, head.encode())), head.alarm_ms),
+                Value::Collection(head) => {
+                    (Some((head.stored_kind(), head.encode())), head.alarm_ms)
+                }
             };
             keys.push(KeyWrite {
                 key: core::mem::take(&mut entry.key),

@@ -21,8 +21,11 @@ impl Keyspace<'_> {
         let Some(collection) = collection.filter(is_large) else {
             return false;
         };
-        let mut lookahead = Lookahead::new();
+        let mut lookahead = Box::<Lookahead>::default();
         expect(self, collection, &mut lookahead);
+        if lookahead.is_empty() {
+            return false;
+        }
         if let Value::Collection(head) = &self.entries[collection.0].value {
             lookahead.search(&mut self.pages, head);
         }

@@ -3,7 +3,7 @@
 //! A descent records where it leaves each node, so the edit changes one entry per level without
 //! searching or counting again. It must leave exactly the bytes that [`Tree::splice_range`] would:
 //! scripts and slot migration replicate pages, so all replicas need the same ones. Whatever a path
-//! cannot do that way is left to that function.
+//! cannot do that way is left to that function. The only difference is [`APPENDED_TO_MIN`].
 //!
 //! In a large tree, a run rarely meets the same page twice. A descent therefore copies none, and a
 //! simple edit buffers only the bytes that it changes. A page is copied when it is used again.
@@ -11,10 +11,15 @@
 use smallvec::SmallVec;
 
 use super::{Element, Tree};
+use crate::batch::Rules;
+use crate::collections::buffer::{Buffer, Id};
 use crate::collections::failure::{Done, Failure};
-use crate::collections::lookahead::ROOT;
+use crate::collections::lookahead::Route;
 use crate::collections::node::{Child, Cut, Node, NodeRef, Size, Spot, Varints};
 use crate::collections::pages::Page;
+
+/// From [`Rules::LazyIndex`], a leaf with this many elements owns the gap after its last one.
+const APPENDED_TO_MIN: usize = 4;
 
 /// The path from the root to an element, or to the gap before one.
 #[derive(Default)]
@@ -39,6 +44,8 @@ struct Step {
 struct Edit<'e> {
     leaf: Spot,
     element: Element<'e>,
+    /// The change in the number of elements.
+    growth: i64,
     cut: Cut,
 }
 
@@ -56,6 +63,38 @@ impl Path {
 
     const fn is_behind_leaf(&self, leaf: &Step) -> bool {
         leaf.child.len == self.leaf.position as u64
+    }
+
+    /// Follows the hints of a route while they hold. Returns the next entry to descend into, or
+    /// `None` at the leaf. `first` is the key's place in the root, which has this level.
+    #[inline]
+    fn follow(
+        &mut self,
+        route: Route<'_>,
+        (buffer, id): (&Buffer, &Id),
+        level: u8,
+        first: (Spot, Child),
+    ) -> Option<(Spot, Child, u8)> {
+        let (mut spot, mut child) = first;
+        for level in (0..level).rev() {
+            let Some(hint) = route.at(level) else {
+                return Some((spot, child, level));
+            };
+            let len = match hint.frame.map(|at| buffer.node(at)) {
+                None if buffer.position(id, child.page).is_none() => hint.child.len,
+                Some(Some(node)) if node.is_marked() => node.view().len_in(hint.spot),
+                _ => return Some((spot, child, level)),
+            };
+            self.steps.push(Step {
+                spot,
+                child,
+                size: hint.size,
+                frame: hint.frame,
+            });
+            (spot, child) = (hint.spot, Child { len, ..hint.child });
+        }
+        self.leaf = spot;
+        None
     }
 
     /// Returns true if removing the element leaves no page empty.
@@ -113,58 +152,48 @@ impl Tree<'_, '_> {
         let Some((_, root)) = self.head.maps.get(self.map) else {
             return Ok(false);
         };
-        let id = self.head.id.as_ref();
-        let hints = (self.lookahead.as_mut()).map_or(&[][..], |it| it.take(id, self.map, key));
-        let hint_for = |page, level: u8| {
-            let hint = hints.get(usize::from(level))?.as_ref();
-            hint.filter(|hint| hint.page == page)
+        let (id, top) = (self.head.id.as_ref(), root.view().level());
+        let route = (self.lookahead.as_mut()).map(|it| it.take(id, self.map, key));
+        let Some(below) = top.checked_sub(1) else {
+            path.leaf = root.view().find(key);
+            path.is_at_end = path.leaf.position == root.view().count();
+            return Ok(true);
         };
-        let (mut level, mut size, mut is_last) = (root.view().level(), root.view().size(), true);
-        // A stored page is not read if it has a hint.
-        let mut node = Some(Page::Buffered(None, root));
-        let mut hint = hint_for(ROOT, level).filter(|_| root.is_marked());
-        while let Some(below) = level.checked_sub(1) {
-            let found = match (&node, hint) {
-                (Some(node), Some(hint)) => {
-                    node.view().child_in(hint.spot).map(|it| (hint.spot, it))
-                }
-                (Some(node), None) => node.view().find_child(key),
-                (None, hint) => hint.map(|hint| (hint.spot, hint.child)),
-            };
-            let Some((spot, child)) = found else {
+        let (id, route) = (id.ok_or(Failure::CORRUPT)?, route.unwrap_or_default());
+        // A marked page may have become the root since the hints were made.
+        let is_current = root.is_marked() && route.at(top.saturating_add(1)).is_none();
+        let mut next = if let Some(hint) = route.at(top).filter(|_| is_current) {
+            let len = root.view().len_in(hint.spot);
+            let first = (hint.spot, Child { len, ..hint.child });
+            path.follow(route, (&self.pages.buffer, id), top, first)
+        } else if let Some((spot, child)) = root.view().find_child(key) {
+            Some((spot, child, below))
+        } else {
+            return Ok(false);
+        };
+        while let Some((spot, child, level)) = next.take() {
+            let node = self.pages.visit((id, child.page), level, false)?;
+            path.steps.push(Step::new(spot, child, &node));
+            if level == 0 {
+                path.leaf = node.view().find(key);
+            } else if let Some((spot, child)) = node.view().find_child(key) {
+                next = Some((spot, child, level - 1));
+            } else {
                 return Ok(false);
-            };
-            is_last &= spot.position + 1 == size.count;
-            let id = id.ok_or(Failure::CORRUPT)?;
-            let frame = self.pages.buffer.position(id, child.page);
-            (level, hint) = (below, hint_for(child.page, below));
-            (size, node) = match (frame, hint) {
-                (Some(frame), _) => {
-                    let node = self.pages.buffered(frame, level)?;
-                    hint = hint.filter(|_| node.is_marked());
-                    (node.view().size(), Some(Page::Buffered(Some(frame), node)))
-                }
-                (None, Some(hint)) => (hint.size, None),
-                (None, None) => {
-                    let bytes = self.pages.stored(id, child.page, level)?;
-                    (NodeRef(&bytes).size(), Some(Page::Stored(bytes)))
-                }
-            };
-            path.steps.push(Step {
-                spot,
-                child,
-                size,
-                frame,
-            });
-        }
-        let searched = || node.map(|node| node.view().find(key));
-        path.leaf = (hint.map(|it| it.spot).or_else(searched)).ok_or(Failure::CORRUPT)?;
-        path.is_at_end = is_last && path.leaf.position == size.count;
-        match path.steps.last() {
-            Some(leaf) if path.is_behind_leaf(leaf) && !path.is_at_end => {
-                self.enter_next_leaf(path)
             }
-            _ => Ok(true),
+        }
+        if !(path.steps.last()).is_some_and(|leaf| path.is_behind_leaf(leaf)) {
+            return Ok(true);
+        }
+        let mut count = root.view().count();
+        path.is_at_end = (path.steps.iter())
+            .all(|step| step.spot.position + 1 == core::mem::replace(&mut count, step.size.count));
+        // In the next leaf, an insertion would change separators. A leaf of few, large elements
+        // still passes it on, or descending insertions would each be split off into a page.
+        let stays = count >= APPENDED_TO_MIN && self.pages.records.rules() >= Rules::LazyIndex;
+        match path.is_at_end || stays {
+            true => Ok(true),
+            false => self.enter_next_leaf(path),
         }
     }
 
@@ -204,6 +233,7 @@ impl Tree<'_, '_> {
                 (Page::Buffered(_, node), ..=1) => (node.last_child()).and_then(|(spot, child)| {
                     Some((spot, child, child.len.checked_sub(from_end)?))
                 }),
+                _ if rank == 0 => (node.view().first_child()).map(|(spot, child)| (spot, child, 0)),
                 _ => node.view().child_at(rank),
             };
             let (spot, child, within) = found.ok_or(Failure::CORRUPT)?;
@@ -241,23 +271,25 @@ impl Tree<'_, '_> {
     /// Replaces the element or the gap at the end of a path by at most one element. A removal needs
     /// [`Path::leaves_siblings`].
     pub(in crate::collections) fn edit(&mut self, path: &Path, element: Element<'_>) -> Done {
-        let is_at_front = || path.steps.iter().all(|step| step.spot.position == 0);
-        let cut = if path.is_at_end {
-            Cut::Back
-        } else if !path.exists() && path.leaf.position == 0 && is_at_front() {
-            Cut::Front
-        } else {
-            Cut::Middle
+        let mut edit = Edit {
+            leaf: path.leaf,
+            element,
+            growth: i64::from(element.is_some()) - i64::from(path.exists()),
+            cut: Cut::Middle,
         };
-        let leaf = path.leaf;
-        let edit = Edit { leaf, element, cut };
         if self.edit_simply(&path.steps, &edit) {
             return Ok(());
+        }
+        let is_at_front = || path.steps.iter().all(|step| step.spot.position == 0);
+        if path.is_at_end {
+            edit.cut = Cut::Back;
+        } else if !path.exists() && path.leaf.position == 0 && is_at_front() {
+            edit.cut = Cut::Front;
         }
         let (len, root) = &mut self.head.maps[self.map];
         let (len, mut root) = (edit.len_after(*len), root.take());
         self.edit_node(&mut root, &path.steps, &edit)?;
-        self.head.maps[self.map] = (len, self.fit_root(root, cut)?);
+        self.head.maps[self.map] = (len, self.fit_root(root, edit.cut)?);
         Ok(())
     }
 
@@ -301,10 +333,12 @@ impl Tree<'_, '_> {
         if is_overfull {
             self.place(node, at..at + 1, (page, below), edit.cut)?;
         } else {
-            if outcome.has_new_first {
+            if outcome.has_new_first && !node.replace_separator(*spot, view) {
                 node.set_child(*spot, Child { page, len }, view);
-            } else if len != child.len {
+            } else if edit.carries(child.len) {
                 node.recount(*spot, Child { page, len });
+            } else {
+                node.set_byte(spot.lowest_digit(len));
             }
             let frame = self.pages.buffer.frame(frame);
             frame.node = Some(below);
@@ -326,14 +360,19 @@ impl Tree<'_, '_> {
         let (Some((leaf, inner)), Some(id)) = (steps.split_last(), &self.head.id) else {
             return false;
         };
-        if edit.leaf.position == 0 {
+        // A new first key changes separators, unless the keys are empty, as in a list.
+        let is_keyless = |at| {
+            self.pages
+                .buffer
+                .node(at)
+                .is_some_and(|it| edit.keeps_keyless(it.view()))
+        };
+        if edit.leaf.position == 0 && !leaf.frame.is_some_and(is_keyless) {
             return false;
         }
         let (key, value) = edit.element.unwrap_or_default();
         let lengths = Varints::of([key.len() as u64, value.len() as u64]);
-        let entry = [lengths.bytes(), key, value];
-        let entry = edit.element.map_or(&[][..], |_| &entry);
-        let added: usize = entry.iter().map(|part| part.len()).sum();
+        let added = (edit.element).map_or(0, |_| lengths.bytes().len() + key.len() + value.len());
         let size = Size {
             bytes: leaf.size.bytes + added - edit.leaf.range().len(),
             count: super::position(edit.len_after(leaf.size.count as u64)),
@@ -342,50 +381,60 @@ impl Tree<'_, '_> {
             let is_merged = edit.element.is_none() && size.is_underfull();
             !size.is_overfull() && !is_merged
         };
-        let recount =
-            |step: &Step| (step.spot).recount(step.child.len, edit.len_after(step.child.len));
         let (len, root) = &mut self.head.maps[self.map];
-        let is_simple = stays(size)
-            && root.view().count() > 1
-            && !root.view().is_overfull()
-            && inner.iter().all(|step| stays(step.size))
-            && steps.iter().all(|step| recount(step).is_some());
-        if !is_simple {
+        let mut is_simple = stays(size) && root.view().count() > 1 && !root.view().is_overfull();
+        for step in inner {
+            is_simple &= stays(step.size) && !edit.carries(step.child.len);
+        }
+        if !is_simple || edit.carries(leaf.child.len) {
             return false;
         }
         let buffer = &mut self.pages.buffer;
-        if edit.len_after(*len) != *len {
+        if edit.growth != 0 {
             *len = edit.len_after(*len);
-            let mut changes = steps.iter().filter_map(recount);
-            changes.next().into_iter().for_each(|it| root.set_byte(it));
-            for ((level, step), (offset, byte)) in (1..=inner.len()).rev().zip(inner).zip(changes) {
+            let change = |step: &Step| step.spot.lowest_digit(edit.len_after(step.child.len));
+            root.set_byte(change(&steps[0]));
+            let mut level = root.view().level();
+            for (step, below) in inner.iter().zip(&steps[1..]) {
+                let (offset, byte) = change(below);
+                level -= 1;
                 if let Some(node) = step.frame.and_then(|at| buffer.write(at)) {
                     node.set_byte((offset, byte));
                 } else {
-                    let front = step.size.front(u8::try_from(level).unwrap_or(u8::MAX));
-                    buffer.splice((id, step.child.page), front, offset..offset + 1, &[&[byte]]);
+                    let (page, front) = ((id, step.child.page), step.size.front(level));
+                    buffer.splice(page, front, offset..offset + 1, |bytes| bytes.push(byte));
                 }
             }
         }
-        match leaf.frame.and_then(|at| buffer.write(at)) {
-            Some(node) => node.replace(edit.leaf, edit.element),
-            None => buffer.splice(
-                (id, leaf.child.page),
-                size.front(0),
-                edit.leaf.range(),
-                entry,
-            ),
+        if let Some(node) = leaf.frame.and_then(|at| buffer.write(at)) {
+            node.replace(edit.leaf, edit.element);
+            return true;
         }
+        let (page, range) = ((id, leaf.child.page), edit.leaf.range());
+        buffer.splice(page, size.front(0), range, |bytes| {
+            if edit.element.is_some() {
+                bytes.extend_from_slice(lengths.bytes());
+                bytes.extend_from_slice(key);
+                bytes.extend_from_slice(value);
+            }
+        });
         true
     }
 }
 
 impl Edit<'_> {
+    /// Returns true if a leaf's first key is empty both before and after this edit of its front.
+    fn keeps_keyless(&self, leaf: NodeRef<'_>) -> bool {
+        let first = || (self.element.map(|(key, _)| key)).or_else(|| leaf.key_after(self.leaf));
+        leaf.begins_keyless() && first().is_some_and(<[u8]>::is_empty)
+    }
+
+    /// Returns true if it changes more than the lowest digit of a length in LEB128.
+    const fn carries(&self, len: u64) -> bool {
+        len.wrapping_add_signed(self.growth) ^ len >= 0x80
+    }
+
     const fn len_after(&self, len: u64) -> u64 {
-        match (self.leaf.is_empty(), self.element.is_some()) {
-            (true, true) => len.saturating_add(1),
-            (false, false) => len.saturating_sub(1),
-            _ => len,
-        }
+        len.saturating_add_signed(self.growth)
     }
 }

@@ -19,7 +19,7 @@ fn on_map(table: &mut MapTable, mut work: impl FnMut(&mut Keyspace<'_>, Map) -> 
         time: ClusterTime::default(),
         versions: &mut None,
         locks: &mut Arc::default(),
-        allowance: &mut Allowance::new(Rules::NEWEST),
+        allowance: &mut Allowance::new(Rules::BoundedCleanup),
         wanted: true,
     };
     let Ok(writes) = transact(&mut execution, &mut |keyspace| {
@@ -106,17 +106,11 @@ impl Records for Counted<'_> {
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Infallible> {
         self.1 += usize::from(is_reserved(key));
-        let mut found = None;
-        self.0.peek_all(&[key], &mut |record| {
-            found = record.map(|it| (it.meta, it.value.to_vec().into()));
-        });
-        Ok(found)
+        Ok((self.0.0.get(key)).map(|(meta, value)| (*meta, value.clone().into())))
     }
 
-    fn peek_all(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<Found<'_>>)) {
-        self.0.peek_all(keys, &mut |it| {
-            visit(it.map(|it| (it.meta, it.value.into())));
-        });
+    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+        self.0.peek_pages(keys, visit);
     }
 }
 
