@@ -149,6 +149,13 @@ impl Entry {
         self.stored_value().strip_prefix(&PAGE_HEADER)
     }
 
+    #[inline]
+    pub(crate) fn page_mut(&mut self) -> Option<&mut [u8]> {
+        let stored = self.stored_range();
+        let (header, page) = self.0[stored].split_first_chunk_mut()?;
+        (*header == PAGE_HEADER).then_some(page)
+    }
+
     /// Edits a [`Self::page`], and returns false for any other entry. It moves only if it outgrows
     /// its padding, or is left with more padding than data.
     #[inline]

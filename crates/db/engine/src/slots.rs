@@ -126,10 +126,13 @@ impl Slots {
     }
 
     /// [`Self::find_page`] for many keys. The next page is prefetched while one is visited.
-    pub(crate) fn find_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+    pub(crate) fn find_pages(&self, keys: &[Located<'_>], mut visit: impl FnMut(Option<&[u8]>)) {
+        if let [key] = keys {
+            return visit(self.find_page(*key).and_then(Entry::page));
+        }
         let mut entries = [None; PEEKED_PAGES_MAX];
         for (entry, key) in entries.iter_mut().zip(keys) {
-            let Located { slot, hash, .. } = Located::new(key);
+            let Located { slot, hash, .. } = *key;
             *entry = self.slot(slot).table(hash).find(hash, |_| true);
         }
         // The buckets are read first, and together.
@@ -138,8 +141,8 @@ impl Slots {
         found.for_each(|entry| entry.prefetch_front());
         let mut pages = [None; PEEKED_PAGES_MAX];
         for ((page, entry), key) in pages.iter_mut().zip(entries).zip(keys) {
-            let entry = entry.filter(|entry| entry.key() == *key);
-            let entry = entry.or_else(|| self.find_page(Located::new(key)));
+            let entry = entry.filter(|entry| entry.key() == key.bytes);
+            let entry = entry.or_else(|| self.find_page(*key));
             *page = entry.and_then(Entry::page);
         }
         let mut ahead = pages.iter().map(|page| page.unwrap_or_default());

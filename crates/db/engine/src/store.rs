@@ -463,7 +463,7 @@ impl Table for Store {
         Ok(found.map(|(meta, value)| Record { meta, value }))
     }
 
-    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+    fn peek_pages(&self, keys: &[Located<'_>], visit: impl FnMut(Option<&[u8]>)) {
         self.slots.find_pages(keys, visit);
     }
 
@@ -531,6 +531,15 @@ impl Table for Store {
 
     fn patch(&mut self, key: Located<'_>, meta: Meta, patch: Patch<'_>) -> Result<(), EngineError> {
         self.patch_string(key, meta, patch)
+    }
+
+    #[inline]
+    fn edit_page(
+        &mut self,
+        key: Located<'_>,
+        edit: impl FnOnce(&mut [u8]),
+    ) -> Result<(), EngineError> {
+        self.edit_in_place(key, edit)
     }
 
     fn splice(&mut self, key: Located<'_>, splice: &Splice<'_>) -> Result<(), EngineError> {

@@ -214,6 +214,7 @@ impl Recording {
         self.changes.extend_from_slice(value);
     }
 
+    #[inline]
     fn emit(&mut self, effect: Effect<'_>) {
         match effect {
             Effect::Changed(change) => self.push(change),

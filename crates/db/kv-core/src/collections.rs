@@ -13,6 +13,8 @@ mod buffer;
 mod call;
 mod failure;
 mod head;
+mod insertable;
+mod insertion;
 mod keyspace;
 mod lookahead;
 mod node;

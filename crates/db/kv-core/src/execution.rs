@@ -181,7 +181,8 @@ impl<T: Table> Records for Execution<'_, T> {
     }
 
     fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
-        self.table.peek_pages(keys, visit);
+        let keys: Vec<_> = keys.iter().map(|key| self.table.key(key)).collect();
+        self.table.peek_pages(&keys, visit);
     }
 
     fn id_salt(&self, key: &[u8]) -> u64 {

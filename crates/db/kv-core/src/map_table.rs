@@ -57,7 +57,7 @@ impl Table for MapTable {
             .map(|(meta, value)| Record { meta: *meta, value }))
     }
 
-    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+    fn peek_pages(&self, keys: &[&[u8]], mut visit: impl FnMut(Option<&[u8]>)) {
         for key in keys {
             let found = self.0.get(*key).filter(|(meta, _)| meta.kind == Kind::Page);
             visit(found.map(|(_, value)| &value[..]));

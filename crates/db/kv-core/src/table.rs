@@ -60,7 +60,7 @@ pub trait Table {
 
     /// Passes up to [`crate::limits::PEEKED_PAGES_MAX`] pages to `visit`, in order, faster than one
     /// lookup after the other. It is only a shortcut: a table may pass `None`, or stop early.
-    fn peek_pages(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(Option<&[u8]>)) {}
+    fn peek_pages(&self, _keys: &[Self::Key<'_>], _visit: impl FnMut(Option<&[u8]>)) {}
 
     /// The first records of a listing.
     ///
@@ -164,6 +164,24 @@ pub trait Table {
             return Ok(());
         };
         let page = splice.applied_to(value);
+        self.put(key, meta, &page)
+    }
+
+    /// Changes some bytes of an existing page, in place if the table can.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read or written.
+    fn edit_page(
+        &mut self,
+        key: Self::Key<'_>,
+        edit: impl FnOnce(&mut [u8]),
+    ) -> Result<(), Self::Error> {
+        let Some(Record { meta, value }) = self.get(key)? else {
+            return Ok(());
+        };
+        let mut page = value.to_vec();
+        edit(&mut page);
         self.put(key, meta, &page)
     }
 

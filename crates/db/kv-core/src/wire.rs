@@ -151,6 +151,7 @@ pub(crate) fn take_bool(input: &mut &[u8]) -> Result<bool, DecodeError> {
 
 /// Decodes a count of items that take at least one byte each, so that a false count cannot allocate
 /// more than the input's length.
+#[inline]
 pub(crate) fn take_count(input: &mut &[u8], what: &'static str) -> Result<usize, DecodeError> {
     let count = take_number(input, what)?;
     match usize::try_from(count) {

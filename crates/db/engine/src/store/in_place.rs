@@ -1,8 +1,9 @@
 //! In-place updates of part of a record, used unless a checkpoint needs its old image.
 
-use kv_core::{Meta, Patch, Splice, Table};
+use kv_core::{Meta, Patch, Record, Splice, Table};
 
 use super::{Changed, Store};
+use crate::entry::Entry;
 use crate::error::EngineError;
 use crate::slots::Located;
 
@@ -30,6 +31,26 @@ impl Store {
         }
         let value = patch.applied_to(self.get(key)?.map_or(&[], |record| record.value));
         self.put(key, meta, &value)
+    }
+
+    /// See [`Table::edit_page`].
+    #[inline]
+    pub(super) fn edit_in_place(
+        &mut self,
+        key: Located<'_>,
+        edit: impl FnOnce(&mut [u8]),
+    ) -> Result<(), EngineError> {
+        self.keep_for_snapshot(key);
+        let (epoch, entry) = (self.epoch, self.slots.find_mut(key));
+        // The first write in an epoch copies the entry.
+        if let Some(page) = (entry.filter(|it| it.flags() & epoch != 0)).and_then(Entry::page_mut) {
+            edit(page);
+        } else if let Some(Record { meta, value }) = self.get(key)? {
+            let mut page = value.to_vec();
+            edit(&mut page);
+            self.put(key, meta, &page)?;
+        }
+        Ok(())
     }
 
     /// See [`Table::splice`].

@@ -1,6 +1,7 @@
 //! Differential tests of the disk engine against the memory engine.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 
 use bytes::Bytes;
 use engine::{Engine, FjallEngine, MemoryEngine, Options};
@@ -58,6 +59,10 @@ impl Pair {
 
     fn apply(&mut self) {
         let payload = self.workload.payload();
+        self.apply_payload(payload);
+    }
+
+    fn apply_payload(&mut self, payload: bytes::BytesMut) {
         let index = self.model.applied().next();
         let (mut real, mut model) = (Vec::new(), Vec::new());
         self.model
@@ -241,6 +246,42 @@ fn so_it_does_with_runs_of_collection_writes_and_patched_strings() {
         (0..50).for_each(|_| pair.apply());
         let changes = pair.real.history().since(next, usize::MAX);
         assert_eq!(changes, pair.model.history().since(next, usize::MAX));
+    }
+}
+
+/// All records of a snapshot, hidden ones too, in the memory engine's order.
+fn records_in(mut snapshot: impl Read) -> Vec<u8> {
+    let (engine, mut bytes) = (MemoryEngine::new(), Vec::new());
+    engine.install(&mut snapshot).unwrap();
+    engine.snapshot().unwrap().read_to_end(&mut bytes).unwrap();
+    bytes
+}
+
+/// Only the disk engine inserts directly, and only where the pages are in memory.
+#[test]
+fn direct_insertions_keep_snapshots_and_checkpoints_intact() {
+    let insert = |pair: &mut Pair| {
+        for _ in 0..12 {
+            let payload = pair.workload.insertions();
+            pair.apply_payload(payload);
+        }
+    };
+    for (seed, memory_bytes) in [(41, 1 << 30), (42, 1 << 30), (43, 1_500_000)] {
+        let mut pair = Pair::new(seed, 1, memory_bytes);
+        (pair.options.dirty_bytes_max, pair.options.photo_bytes_max) =
+            (ByteSize::mib(64), ByteSize::mib(seed % 2 * 64));
+        pair.reopen();
+        for round in 0..6 {
+            insert(&mut pair);
+            let before = records_in(pair.model.snapshot().unwrap());
+            let snapshot = pair.real.snapshot().unwrap();
+            insert(&mut pair);
+            assert!(records_in(snapshot) == before, "{seed}, {round}");
+            pair.checkpoint();
+            pair.reopen();
+            while pair.real.warm_up_step().unwrap() {}
+        }
+        pair.compare_all();
     }
 }
 

@@ -1,11 +1,11 @@
 //! Seeded random entries, over few keys so that commands interact.
 
 use bytes::BytesMut;
-use kv_core::batch::begin_payload_with_calendar;
+use kv_core::batch::{PayloadHeader, Rules, begin_payload_with_calendar};
 use kv_core::collections::{Call, Op};
 use kv_core::{
     AppendReturning, Batch, Claimant, Command, Condition, Deadline, ExpireCondition, Expiry, Fence,
-    Fenced, LockCommand, Match, Put, Returning, begin_payload, digest,
+    Fenced, LockCommand, Match, Put, Returning, Stamp, begin_payload, digest,
 };
 use stdx::Prng;
 
@@ -101,6 +101,23 @@ impl Workload {
             begin_payload(&mut payload, self.now_ms);
         }
         payload.extend_from_slice(batch.bytes());
+        payload
+    }
+
+    /// A payload that adds to one collection. Long names make deep trees.
+    pub(crate) fn insertions(&mut self) -> BytesMut {
+        let (mut payload, rules) = (BytesMut::new(), Rules::NEWEST);
+        let stamp = Stamp {
+            now_ms: self.now_ms,
+            calendar_ahead_ms: None,
+        };
+        PayloadHeader { rules, stamp }.encode(&mut payload);
+        let op = Op::named(self.prng.choose(&["hset", "zadd"]).unwrap());
+        for _ in 0..100 {
+            let name = format!("{:050}", self.prng.below(200_000));
+            let args = [op.name, &name, &name].map(str::as_bytes);
+            Command::Call(Call::new(op, args, 0)).encode(&mut payload);
+        }
         payload
     }
 

@@ -58,7 +58,7 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.get(key)
     }
 
-    fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {
+    fn peek_pages(&self, keys: &[Self::Key<'_>], visit: impl FnMut(Option<&[u8]>)) {
         self.table.peek_pages(keys, visit);
     }
 
@@ -121,6 +121,17 @@ impl<T: Table> Table for Recorded<'_, T> {
         Ok(())
     }
 
+    #[inline]
+    fn edit_page(
+        &mut self,
+        key: Self::Key<'_>,
+        edit: impl FnOnce(&mut [u8]),
+    ) -> Result<(), T::Error> {
+        self.changes.touch(T::slot(key), T::bytes(key));
+        self.table.edit_page(key, edit)
+    }
+
+    #[inline]
     fn splice(&mut self, key: Self::Key<'_>, splice: &Splice<'_>) -> Result<(), T::Error> {
         self.changes.touch(T::slot(key), T::bytes(key));
         self.table.splice(key, splice)

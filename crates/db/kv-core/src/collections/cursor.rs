@@ -37,7 +37,7 @@ pub(super) fn expect_name(lookahead: &mut Lookahead, map: Map, name: &[u8]) -> b
 }
 
 #[inline]
-fn hash_of(name: &[u8]) -> [u8; HASH_BYTES] {
+pub(super) fn hash_of(name: &[u8]) -> [u8; HASH_BYTES] {
     let [a, b, c, d, ..] = xxh3_64(name).to_be_bytes();
     [a, b, c, d]
 }

@@ -6,7 +6,8 @@
 
 use core::ops::Range;
 
-use super::cursor::{Page, Scan, expect_name, hashed, name_of};
+use super::cursor::{Page, Scan, expect_name, hash_of, hashed, name_of};
+use super::insertable::Entries;
 use super::lookahead::Lookahead;
 use super::{Args, Collection, Direction, Done, Failure, Keyspace, Map};
 use crate::limits::{COMPACT_ELEMENT_BYTES_MAX, COMPACT_ELEMENTS_MAX};
@@ -24,6 +25,15 @@ pub(super) fn expect_every<const STEP: usize>(
     for args in calls {
         let mut names = args.get(2..).unwrap_or_default().chunks(STEP);
         names.all(|it| expect_name(lookahead, Dictionary(collection).map(), it[0]));
+    }
+}
+
+/// Adds the entry of a direct insertion, unless the dictionary with this header is compact.
+#[inline]
+pub(super) fn push_entry(header: &[u8], name: &[u8], value: &[u8], to: &mut Entries) -> Option<()> {
+    match header {
+        HASHED => to.push(hash_of(name), name, value),
+        _ => None,
     }
 }
 

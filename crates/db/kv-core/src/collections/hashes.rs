@@ -1,16 +1,31 @@
 //! The commands on hashes, except those for [field expiry](super::hash_expiry).
 
 use super::cursor::{Page, Scan, parse_cursor};
-use super::dictionary::expect_every;
+use super::dictionary::{expect_every, push_entry};
 use super::hash::Hash;
+use super::insertable::{IfPresent, Insertion};
 use super::sample::Sample;
 use super::{Args, Done, Failure, Group, Keyspace, Op, Output, integer};
 use crate::extended::Extended;
 use crate::number::{format_i64, parse_i64};
 use crate::reply::ReplyError;
+use crate::value::Kind;
+
+const HSET: Insertion = Insertion {
+    kind: Kind::Hash,
+    class: b'h',
+    maps: 1,
+    if_present: IfPresent::Replace,
+    entries: |header, args, [entries, _]| match args {
+        [_, _, field, value] => push_entry(header, field, value, entries),
+        _ => None,
+    },
+};
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(100, "hset", -4, hset).expects(expect_every::<2>),
+    Op::write(100, "hset", -4, hset)
+        .expects(expect_every::<2>)
+        .inserts(&HSET),
     Op::read(101, "hget", 3, hget),
     Op::free(102, "hdel", -3, hdel).expects(expect_every::<1>),
     Op::write(103, "hmset", -4, hmset).expects(expect_every::<2>),

@@ -24,7 +24,7 @@ const NUMBER_BITS: u32 = u8::BITS;
 const KEY_BYTES_MAX: usize = 256 << 10;
 
 /// A tree with a lower root has a few dozen pages, which stay cached.
-const ROOT_LEVEL_MIN: u8 = 2;
+pub(super) const ROOT_LEVEL_MIN: u8 = 2;
 
 /// A tree with more levels gets no hints.
 const LEVELS_MAX: usize = 8;
@@ -211,7 +211,7 @@ impl Lookahead {
         let (level, size, mut from) = (node.level(), node.size(), Spot::FIRST);
         while let Some(first) = searches.next() {
             let key = |entry: u64| &self.keys[self.searches[number_in(entry)].key.clone()];
-            let mut child = Child { page: 0, len: 0 };
+            let mut child = Child::default();
             if let Some(level) = level.checked_sub(1) {
                 let Some(found) = node.find_child_from(from, key(self.sorted[first])) else {
                     continue;

@@ -8,6 +8,8 @@
 //! A leaf has level 0, and its entries are elements. The entry of an inner node is a [`Child`].
 //! Nodes are small, so they are searched linearly and need no offset table.
 
+mod search;
+
 use core::cell::Cell;
 use core::cmp::Ordering;
 use core::ops::Range;
@@ -26,9 +28,6 @@ pub(super) const NODE_ENTRIES_MAX: usize = 64;
 pub(super) const SEPARATOR_BYTES_MAX: usize = 64;
 
 const FRONT: usize = 2;
-
-/// A node is far below 4 GiB.
-const OFFSET_MASK: usize = u32::MAX as usize;
 
 /// Spare capacity of a copied node, so that a typical insertion does not reallocate.
 const SPARE_BYTES: usize = 64;
@@ -50,7 +49,7 @@ struct Layout {
 }
 
 /// A subtree as its parent describes it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Child {
     pub(super) page: u64,
     /// The number of its elements.
@@ -66,13 +65,14 @@ pub(super) struct Spot {
 }
 
 /// The bytes and entries of a node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Size {
     pub(super) bytes: usize,
     pub(super) count: usize,
 }
 
 impl Size {
+    #[inline]
     pub(super) const fn is_overfull(self) -> bool {
         self.bytes > NODE_BYTES_MAX || self.count > NODE_ENTRIES_MAX
     }
@@ -82,6 +82,7 @@ impl Size {
     }
 
     /// The first bytes of a node of this size.
+    #[inline]
     pub(super) fn front(self, level: u8) -> [u8; FRONT] {
         [level, u8::try_from(self.count).unwrap_or(u8::MAX)]
     }
@@ -98,11 +99,15 @@ pub(super) enum Cut {
 
 impl Spot {
     /// The gap before the first entry.
-    pub(super) const FIRST: Self = Self {
-        position: 0,
-        start: FRONT,
-        end: FRONT,
-    };
+    pub(super) const FIRST: Self = Self::gap_at(0, FRONT);
+
+    pub(super) const fn gap_at(position: usize, offset: usize) -> Self {
+        Self {
+            position,
+            start: offset,
+            end: offset,
+        }
+    }
 
     pub(super) const fn is_empty(self) -> bool {
         self.start == self.end
@@ -255,10 +260,12 @@ fn split_lengths(entry: &[u8]) -> Option<(usize, usize, &[u8])> {
 }
 
 impl<'n> NodeRef<'n> {
+    #[inline]
     pub(super) fn level(self) -> u8 {
         self.0.first().copied().unwrap_or(0)
     }
 
+    #[inline]
     pub(super) fn count(self) -> usize {
         self.0.get(1).copied().map_or(0, usize::from)
     }
@@ -347,80 +354,23 @@ impl<'n> NodeRef<'n> {
         Child::decode_len(&self.0[..spot.end])
     }
 
-    /// The last entry from `from` on that is not above a key, or else the gap before `from`. Also
-    /// returns whether its key is equal.
-    #[expect(clippy::inline_always, reason = "the loop of every search")]
-    #[inline(always)]
-    fn last_up_to(self, from: Spot, key: &[u8]) -> (Spot, bool) {
-        let (wanted, mut is_equal) = (prefix_of(key), false);
-        let (mut count, mut start, mut end) = (0_usize, from.start, from.start);
-        'entries: loop {
-            // The node's length bounds these sums. The mask shows the compiler that they fit.
-            while let Some(&[key_len @ 8..0x80, value_len @ ..0x80, ref prefix @ ..]) =
-                self.0.get(end & OFFSET_MASK..(end & OFFSET_MASK) + 10)
-            {
-                if prefix_of(prefix) >= wanted {
-                    match prefix_of(prefix) == wanted {
-                        true => break,
-                        false => break 'entries,
-                    }
-                }
-                let len = 2 + usize::from(key_len) + usize::from(value_len);
-                (count, start, end) = (count.wrapping_add(1), end, end.wrapping_add(len));
-            }
-            let mut rest = self.0.get(end..).unwrap_or_default();
-            match take_entry(&mut rest).map(|(other, _)| compare(other, key)) {
-                Some(Ordering::Greater) | None => break,
-                Some(order) => is_equal = order.is_eq(),
-            }
-            (count, start, end) = (count + 1, end, self.0.len() - rest.len());
-        }
-        let spot = Spot {
-            position: from.position + count.saturating_sub(1),
-            start,
-            end: end.min(self.0.len()).max(start),
-        };
-        (spot, is_equal)
-    }
-
-    /// The entry of a leaf with this key, or the gap where it belongs.
-    pub(super) fn find(self, key: &[u8]) -> Spot {
-        match self.last_up_to(Spot::FIRST, key) {
-            (spot, false) if !spot.is_empty() => Spot {
-                position: spot.position + 1,
-                start: spot.end,
-                end: spot.end,
-            },
-            (spot, _) => spot,
-        }
-    }
-
-    /// The last child that does not begin above a key, or else the first. `None` if its separator
-    /// is truncated and cannot decide.
-    #[inline]
-    pub(super) fn find_child(self, key: &[u8]) -> Option<(Spot, Child)> {
-        self.find_child_from(Spot::FIRST, key)
-    }
-
-    /// [`Self::find_child`], given its result for a key that is not greater.
-    pub(super) fn find_child_from(self, from: Spot, key: &[u8]) -> Option<(Spot, Child)> {
-        let (mut spot, _) = self.last_up_to(from, key);
-        let mut rest = self.0.get(spot.start..)?;
-        let (separator, value) = take_entry(&mut rest)?;
-        spot.end = self.0.len() - rest.len();
-        let is_truncated = separator.len() >= SEPARATOR_BYTES_MAX;
-        if is_truncated && spot.position > 0 && key.starts_with(separator) {
-            return None;
-        }
-        Some((spot, Child::decode(value)?))
-    }
-
     #[expect(clippy::inline_always, reason = "a call costs as much as its body")]
     #[inline(always)]
-    pub(super) fn first_child(self) -> Option<(Spot, Child)> {
-        let mut rest = self.body();
+    pub(super) fn child_after(self, gap: Spot) -> Option<(Spot, Child)> {
+        let mut rest = self.0.get(gap.start..)?;
         let child = Child::decode(take_entry(&mut rest)?.1)?;
-        Some((self.spot_between(0, self.body(), rest), child))
+        let end = self.0.len() - rest.len();
+        Some((Spot { end, ..gap }, child))
+    }
+
+    /// Visits the key and the offset of each entry.
+    #[inline]
+    pub(super) fn for_each_key(self, mut visit: impl FnMut(&[u8], usize)) {
+        let (mut rest, mut offset) = (self.body(), FRONT);
+        while let Some((key, _)) = take_entry(&mut rest) {
+            visit(key, offset);
+            offset = self.0.len() - rest.len();
+        }
     }
 
     /// The child that has a rank, or else the last, and the rank within that child.
@@ -455,11 +405,13 @@ impl<'n> NodeRef<'n> {
         }
     }
 
+    #[inline]
     pub(super) fn size(self) -> Size {
         let (bytes, count) = (self.0.len(), self.count());
         Size { bytes, count }
     }
 
+    #[inline]
     pub(super) fn is_overfull(self) -> bool {
         self.size().is_overfull()
     }
@@ -500,6 +452,7 @@ impl Node {
         Self(core::mem::take(&mut self.0), self.1.take().into())
     }
 
+    #[inline]
     pub(super) fn view(&self) -> NodeRef<'_> {
         NodeRef(&self.0)
     }

@@ -1,6 +1,7 @@
 //! One row of the table of collection commands.
 
 use super::failure::Done;
+use super::insertable::Insertion;
 use super::keyspace::{Collection, Keyspace};
 use super::lookahead::Lookahead;
 use super::output::Output;
@@ -52,6 +53,7 @@ pub struct Op {
     /// Its keys may be in different databases, so it gets them qualified.
     pub(super) spans_databases: bool,
     pub(super) expect: Option<Expect>,
+    pub(super) insertion: Option<&'static Insertion>,
     pub(super) run: Run,
 }
 
@@ -68,6 +70,7 @@ impl Op {
             reads_unnamed_keys: |_| false,
             spans_databases: false,
             expect: None,
+            insertion: None,
             run,
         }
     }
@@ -113,6 +116,11 @@ impl Op {
     pub(super) const fn expects(self, expect: Expect) -> Self {
         let expect = Some(expect);
         Self { expect, ..self }
+    }
+
+    pub(super) const fn inserts(self, insertion: &'static Insertion) -> Self {
+        let insertion = Some(insertion);
+        Self { insertion, ..self }
     }
 
     pub(super) const fn across_databases(self) -> Self {

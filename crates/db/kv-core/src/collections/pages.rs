@@ -20,7 +20,7 @@ use crate::database::MAGIC;
 use crate::limits::COPY_BYTES_MAX;
 use crate::opcode::{Found, Records};
 use crate::slot::{hash_slot, tag_of};
-use crate::value::Kind;
+use crate::value::{Kind, Meta};
 
 /// The rate at which the pages of discarded subtrees are freed, in elements per millisecond.
 const FREED_ELEMENTS_PER_MS: u64 = 2_048;
@@ -108,6 +108,15 @@ pub(super) fn id_in(key: &[u8]) -> Option<Id> {
     id[..2].copy_from_slice(&[*high, *low]);
     id[2..].copy_from_slice(hash);
     Some(id)
+}
+
+/// The metadata of a page or an alarm, with a deadline (0: none).
+pub(super) const fn hidden(expires_ms: u64) -> Meta {
+    Meta {
+        kind: Kind::Page,
+        version: 0,
+        expires_ms,
+    }
 }
 
 /// A node on a path.

@@ -1,8 +1,9 @@
 //! Runs: consecutive writes to one collection that share a [keyspace](super::Keyspace).
 //!
-//! Pipelines and the clients of one queue fill a log entry with such writes. A run decodes the head
-//! once, and stores it and each changed page once. Its records, replies and effects are those of
-//! its commands applied one by one, so replicas need not agree on where runs begin and end.
+//! Pipelines and the clients of one queue fill a log entry with such writes. Unless it consists of
+//! [direct insertions](super::insertion), a run decodes the head once, and stores it and each
+//! changed page once. Its records, replies and effects are those of its commands applied one by
+//! one, so replicas need not agree on where runs begin and end.
 
 use super::call::transact;
 use super::failure::Failure;
@@ -19,6 +20,10 @@ use crate::table::Table;
 /// each of many failing commands would look ahead for all the others.
 const RETRY_COMMANDS: usize = 8;
 
+/// [Direct insertions](super::insertion) resume after a command that they cannot apply, as long as
+/// they apply this many for each such command.
+const INSERTIONS_PER_EXCEPTION: usize = 16;
+
 /// The number of leading commands that may form a run.
 pub(crate) fn run_length(commands: &[Command<'_>]) -> usize {
     let Some(key) = commands.first().and_then(only_key) else {
@@ -28,6 +33,7 @@ pub(crate) fn run_length(commands: &[Command<'_>]) -> usize {
     if is_reserved(key) { 0 } else { same.count() }
 }
 
+#[inline]
 fn only_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     let Command::Call(call) = command else {
         return None;
@@ -42,6 +48,24 @@ fn only_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
 impl<T: Table> Execution<'_, T> {
     /// Applies some commands that [`run_length`] admits.
     pub(crate) fn apply_runs(
+        &mut self,
+        mut commands: &[Command<'_>],
+        mut replies: Option<&mut Vec<Reply>>,
+    ) -> Result<(), T::Error> {
+        let mut inserted = 0;
+        for exceptions in 0.. {
+            let count = self.insert_directly(commands, replies.as_deref_mut())?;
+            (commands, inserted) = (&commands[count..], inserted + count);
+            if commands.is_empty() || inserted <= exceptions * INSERTIONS_PER_EXCEPTION {
+                break;
+            }
+            self.apply_run(&commands[..1], replies.as_deref_mut())?;
+            commands = &commands[1..];
+        }
+        self.apply_buffered(commands, replies)
+    }
+
+    fn apply_buffered(
         &mut self,
         mut commands: &[Command<'_>],
         mut replies: Option<&mut Vec<Reply>>,
@@ -90,7 +114,7 @@ impl<T: Table> Execution<'_, T> {
         })?;
         match (outcome, replies) {
             (Ok(writes), _) => writes.apply(self)?,
-            (Err(_), _) if is_interrupted => self.apply_runs(&commands[..count], None)?,
+            (Err(_), _) if is_interrupted => self.apply_buffered(&commands[..count], None)?,
             (Err(failure), Some(replies)) => {
                 // A command that runs alone may have a reply already, and fail in its commit.
                 replies.truncate(replies.len() - count);

@@ -4,15 +4,29 @@ use core::ops::Range;
 
 use super::arguments::non_negative;
 use super::cursor::{Page, Scan, hashed, name_of, parse_cursor};
-use super::dictionary::{Dictionary, expect_every};
+use super::dictionary::{Dictionary, expect_every, push_entry};
+use super::insertable::{IfPresent, Insertion};
 use super::sample::{Sample, distinct};
 use super::{Args, Direction, Done, Failure, Group, KeySpec, Keyspace, Op, Output};
 use crate::limits::COMPACT_ELEMENTS_MAX;
 use crate::number::parse_i64;
 use crate::value::Kind;
 
+const SADD: Insertion = Insertion {
+    kind: Kind::Set,
+    class: b's',
+    maps: 1,
+    if_present: IfPresent::Keep,
+    entries: |header, args, [entries, _]| match args {
+        [_, _, member] => push_entry(header, member, &[], entries),
+        _ => None,
+    },
+};
+
 pub(super) const OPS: &[Op] = &[
-    Op::write(300, "sadd", -3, sadd).expects(expect_every::<1>),
+    Op::write(300, "sadd", -3, sadd)
+        .expects(expect_every::<1>)
+        .inserts(&SADD),
     Op::free(301, "srem", -3, srem).expects(expect_every::<1>),
     Op::free(302, "spop", -2, spop).random(),
     Op::free(303, "smove", 4, smove).keys(KeySpec::Range(1, 2)),

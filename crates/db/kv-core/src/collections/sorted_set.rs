@@ -24,7 +24,8 @@ use bytes::BytesMut;
 use smallvec::SmallVec;
 
 use self::window::Window;
-use super::cursor::{Page, Scan, expect_name, hashed, name_of, prefixed};
+use super::cursor::{Page, Scan, expect_name, hash_of, hashed, name_of, prefixed};
+use super::insertable::Entries;
 use super::lookahead::Lookahead;
 use super::tree::Path;
 use super::{Collection, Direction, Done, Failure, Keyspace, Map};
@@ -167,6 +168,19 @@ impl SortedSet {
         let encoded = score.map(|score| encode(score).to_be_bytes());
         expect_name(lookahead, self.index(), member)
             && encoded.is_none_or(|encoded| lookahead.expect(self.order(), &encoded, member))
+    }
+
+    /// Adds the entries of a new member, for a direct insertion into the set with this header.
+    pub(super) fn push_entries(
+        header: &[u8],
+        member: &[u8],
+        score: f64,
+        [order, index]: &mut [Entries; 2],
+    ) -> Option<()> {
+        let score = encode(score).to_be_bytes();
+        order.push(score, member, &[])?;
+        let value = Window::decode(header).value(score, member);
+        index.push(hash_of(member), member, &value)
     }
 
     fn reorder(

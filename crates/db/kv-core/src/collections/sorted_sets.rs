@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use super::Direction::{Backward, Forward};
 use super::arguments::{MultiPop, non_negative, window};
 use super::cursor::{Page, Scan, parse_cursor};
+use super::insertable::{IfPresent, Insertion};
 use super::lookahead::{KEYS_MAX, Lookahead};
 use super::sample::{Sample, pairs_if};
 use super::sorted_set::SortedSet;
@@ -16,8 +17,21 @@ use super::{Args, Collection, Direction, Done, Failure, KeySpec, Keyspace, Op, O
 use crate::number::parse_f64;
 use crate::value::Kind;
 
+const ZADD: Insertion = Insertion {
+    kind: Kind::SortedSet,
+    class: b'z',
+    maps: 2,
+    if_present: IfPresent::RunBuffered,
+    entries: |header, args, maps| match args {
+        [_, _, score, member] => SortedSet::push_entries(header, member, parse_f64(score)?, maps),
+        _ => None,
+    },
+};
+
 pub(super) const OPS: &[Op] = &[
-    Op::write(400, "zadd", -4, zadd).expects(expect_added),
+    Op::write(400, "zadd", -4, zadd)
+        .expects(expect_added)
+        .inserts(&ZADD),
     Op::write(401, "zincrby", 4, zadd).expects(expect_added),
     Op::free(402, "zrem", -3, zrem).expects(expect_removed),
     Op::free(403, "zpopmin", -2, |k, a, o| pop(k, a, o, Forward))

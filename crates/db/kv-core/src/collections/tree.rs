@@ -14,7 +14,7 @@ use core::ops::Range;
 
 use smallvec::SmallVec;
 
-pub(super) use self::path::Path;
+pub(super) use self::path::{APPENDED_TO_MIN, Path};
 use super::failure::{Done, Failure};
 use super::head::Head;
 use super::keyspace::Direction;

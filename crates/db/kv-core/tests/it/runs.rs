@@ -1,5 +1,7 @@
 //! Runs of writes to one collection, against the same commands applied one by one.
 
+use core::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::collections::Op;
@@ -125,6 +127,71 @@ fn runs_on_deep_trees_give_the_records_of_single_commands() {
                 words.collect::<Vec<_>>().join(" ")
             };
             assert_same(&mut replicas, &(0..100).map(|_| line()).collect::<Vec<_>>());
+        }
+    }
+}
+
+/// Fills in a pattern: `@` is a name of one of some widths, `#` a number, `+` the number of the
+/// line, `%` a short value, and `!` a value that is often long in the early lines.
+fn expand(prng: &mut Prng, pattern: &str, widths: &Range<usize>, nth: usize) -> String {
+    let words = pattern.split(' ').map(|word| match word {
+        "@" => {
+            let name = prng.index(100_000);
+            format!("{name:0width$}", width = widths.start + name % widths.len())
+        }
+        "#" => prng.below(100_000).to_string(),
+        "+" => nth.to_string(),
+        "!" if prng.chance(1, 3) && nth < 4_000 => "v".repeat(prng.index(1_100)),
+        "%" | "!" => "v".repeat(prng.index(50)),
+        _ => word.to_owned(),
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// The trees grow to three or four levels. The first pattern is the usual one.
+#[test]
+fn direct_insertions_give_the_records_of_single_commands() {
+    // This hash has three levels while it is still compact.
+    let compact = format!("hset k @ {}", "v".repeat(62));
+    let cases = [
+        ("sadd k @|spop k 9|sadd k @ @|hset k @ 1", 1..9, 9_000),
+        ("sadd k @|sadd k|srem k @", 50..125, 7_000),
+        ("sadd k @|spop k", 40..41, 30_000),
+        (
+            "hset k @ %|hset k @|hset k f 1|hpexpire k 2 FIELDS 1 f",
+            40..70,
+            9_000,
+        ),
+        ("hset k @ !", 20..50, 9_000),
+        (&compact, 61..62, 200),
+        (
+            "zadd k # @|zpopmin k 5|zpopmax k|zadd k NX @|zadd k -0 @",
+            45..62,
+            7_000,
+        ),
+        ("zadd k + @|zpopmin k|zadd k # @", 50..51, 7_000),
+        ("zadd k 1 @|zadd k inf @", 50..58, 5_000),
+        ("zadd k # @|zremrangebyrank k 100 1500", 50..51, 3_000),
+    ];
+    for (seed, (patterns, widths, count)) in (0..).zip(cases) {
+        let (mut prng, mut replicas) = (Prng::from_seed(seed), <[Replica; 2]>::default());
+        let (patterns, mut done) = (patterns.split('|').collect::<Vec<_>>(), 0);
+        while done < count {
+            let mut lines = Vec::new();
+            for nth in done..=done + prng.index(300.min(1 + done / 30)) {
+                let is_usual = nth < 2_000 || prng.chance(99, 100);
+                let pattern = patterns[if is_usual {
+                    0
+                } else {
+                    prng.index(patterns.len())
+                }];
+                lines.push(expand(&mut prng, pattern, &widths, nth));
+                if prng.chance(1, 300) {
+                    lines.extend(lines.last().cloned());
+                }
+            }
+            assert_same(&mut replicas, &lines);
+            done += lines.len();
         }
     }
 }

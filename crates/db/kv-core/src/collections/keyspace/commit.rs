@@ -7,7 +7,7 @@ use crate::batch::Rules;
 use crate::changes::Change;
 use crate::collections::buffer::Buffer;
 use crate::collections::failure::{Done, Failure};
-use crate::collections::pages::{alarm_key, page_key};
+use crate::collections::pages::{alarm_key, hidden, page_key};
 use crate::effects::Effect;
 use crate::execution::Execution;
 use crate::table::{Patch, Table};
@@ -235,13 +235,5 @@ impl KeyWrite {
         let at_ms = time.count_at(i64::try_from(date_ms).unwrap_or(i64::MAX));
         let at_ms = u64::try_from(at_ms).unwrap_or(0).max(time.now_ms() + 1);
         table.put(table.key(&alarm), hidden(at_ms), &self.key)
-    }
-}
-
-const fn hidden(expires_ms: u64) -> Meta {
-    Meta {
-        kind: Kind::Page,
-        version: 0,
-        expires_ms,
     }
 }

@@ -19,7 +19,7 @@ use crate::collections::node::{Child, Cut, Node, NodeRef, Size, Spot, Varints};
 use crate::collections::pages::Page;
 
 /// From [`Rules::LazyIndex`], a leaf with this many elements owns the gap after its last one.
-const APPENDED_TO_MIN: usize = 4;
+pub(in crate::collections) const APPENDED_TO_MIN: usize = 4;
 
 /// The path from the root to an element, or to the gap before one.
 #[derive(Default)]
@@ -233,7 +233,9 @@ impl Tree<'_, '_> {
                 (Page::Buffered(_, node), ..=1) => (node.last_child()).and_then(|(spot, child)| {
                     Some((spot, child, child.len.checked_sub(from_end)?))
                 }),
-                _ if rank == 0 => (node.view().first_child()).map(|(spot, child)| (spot, child, 0)),
+                _ if rank == 0 => {
+                    (node.view().child_after(Spot::FIRST)).map(|(spot, child)| (spot, child, 0))
+                }
                 _ => node.view().child_at(rank),
             };
             let (spot, child, within) = found.ok_or(Failure::CORRUPT)?;
