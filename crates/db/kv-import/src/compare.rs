@@ -4,7 +4,10 @@
 //! copied them, and no collection has to fit in memory or in one reply.
 
 mod repair;
+mod small;
 mod values;
+
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use kv_core::database::DATABASES;
@@ -15,7 +18,7 @@ use self::values::{Mismatch, Pair, are_close, is_near};
 use crate::deadlines::now_ms;
 use crate::endpoint::Endpoint;
 use crate::error::Result;
-use crate::keys::Keys;
+use crate::keys::{Keys, visit_each};
 use crate::report::{Report, Stage};
 use crate::request::{Request, info, quoted, string, unsigned};
 
@@ -30,6 +33,8 @@ struct Database<'a> {
     /// The source has `PEXPIRETIME`, and replicates deadlines as dates.
     has_dates: bool,
     has_field_deadlines: bool,
+    /// The source has denied `MEMORY USAGE`.
+    refuses_sizes: AtomicBool,
     repair: Option<&'a Repair>,
     report: &'a Report,
 }
@@ -64,23 +69,48 @@ pub(crate) async fn compare(
             is_used: info(&keyspace, &format!("db{number}")).is_some(),
             has_dates,
             has_field_deadlines,
+            refuses_sizes: AtomicBool::new(false),
             repair,
             report,
         };
         if database.is_used {
-            let visit = async |key: Bytes| {
-                report.progress().done += 1;
-                database.check(&key).await
-            };
-            database.source.for_each(visit).await?;
+            let visit = async |page| database.check_source_page(page).await;
+            database.source.for_each_page(visit).await?;
         }
-        let visit = async |key: Bytes| database.check_surplus(&key).await;
-        database.target.for_each(visit).await?;
+        let visit = async |page| database.check_target_page(page).await;
+        database.target.for_each_page(visit).await?;
     }
     Ok(())
 }
 
 impl Database<'_> {
+    async fn check_source_page(&self, keys: Vec<Bytes>) -> Result {
+        let (count, rest) = (keys.len(), self.unconfirmed(keys).await?);
+        self.report.progress().done += (count - rest.len()) as u64;
+        let visit = async |key: Bytes| {
+            self.report.progress().done += 1;
+            self.check(&key).await
+        };
+        visit_each(rest, visit).await
+    }
+
+    async fn check_target_page(&self, mut keys: Vec<Bytes>) -> Result {
+        if self.is_used {
+            let mut found = self.source.call_on_each("EXISTS", &keys).await?.into_iter();
+            keys.retain(|_| found.next() == Some(Value::Integer(0)));
+        }
+        visit_each(keys, async |key| self.check_surplus(&key).await).await
+    }
+
+    /// Returns false if a key exists on both sides, with different deadlines.
+    fn agree(&self, theirs: Option<Deadline>, ours: Option<Deadline>) -> bool {
+        match (theirs, ours) {
+            (Some(Some(theirs)), Some(Some(ours))) => !self.has_dates || are_close(theirs, ours),
+            (Some(theirs), Some(ours)) => theirs == ours,
+            _ => true,
+        }
+    }
+
     async fn check(&self, key: &Bytes) -> Result {
         let (theirs, ours) = tokio::try_join!(
             deadline(&self.source, key, self.has_dates),
@@ -90,13 +120,8 @@ impl Database<'_> {
         if matches!(outcome, Err(Mismatch::TooLarge)) {
             outcome = self.pair(key, 1).compare().await;
         }
-        let agree = match (theirs, ours) {
-            (Some(Some(theirs)), Some(Some(ours))) => !self.has_dates || are_close(theirs, ours),
-            (Some(theirs), Some(ours)) => theirs == ours,
-            _ => true,
-        };
         let reason = match outcome {
-            Ok(()) if agree => return Ok(()),
+            Ok(()) if self.agree(theirs, ours) => return Ok(()),
             Ok(()) => "its deadline differs".to_owned(),
             Err(Mismatch::Failed(error)) => return Err(error),
             Err(Mismatch::TooLarge) => "it has elements that are too large to compare".to_owned(),
@@ -165,11 +190,18 @@ impl Database<'_> {
 
 /// The deadline of a key, if it has one; `None` if the key does not exist.
 async fn deadline(keys: &Keys, key: &Bytes, has_dates: bool) -> Result<Option<Deadline>> {
-    let name = if has_dates { "PEXPIRETIME" } else { "PTTL" };
-    let reply = keys.call(Request::of(name).key(key)).await?;
+    let request = Request::of(deadline_command(has_dates)).key(key);
+    Ok(deadline_in(&keys.call(request).await?, has_dates))
+}
+
+const fn deadline_command(has_dates: bool) -> &'static str {
+    if has_dates { "PEXPIRETIME" } else { "PTTL" }
+}
+
+fn deadline_in(reply: &Value, has_dates: bool) -> Option<Deadline> {
     let origin_ms = if has_dates { 0 } else { now_ms() };
-    let date_ms = unsigned(&reply).map(|it| it.saturating_add(origin_ms));
-    Ok((reply != Value::Integer(-2)).then_some(date_ms))
+    let date_ms = unsigned(reply).map(|it| it.saturating_add(origin_ms));
+    (*reply != Value::Integer(-2)).then_some(date_ms)
 }
 
 type Deadline = Option<u64>;

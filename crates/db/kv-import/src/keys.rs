@@ -1,4 +1,4 @@
-//! Visits all keys of a database concurrently, and pipelines the visitors' commands.
+//! Visits all keys of a database page by page, and pipelines the commands of concurrent visitors.
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -15,12 +15,12 @@ use crate::request::{Request, error_of, is_too_large, page, unsigned};
 const VISITORS_MAX: usize = 128;
 
 /// Redis counts unsent replies towards `maxmemory`, and evicts keys to make room for them.
-const BYTES_IN_FLIGHT_MAX: u32 = 2 << 20;
+pub(crate) const BYTES_IN_FLIGHT_MAX: u32 = 2 << 20;
 
 pub(crate) const SCAN_COUNT: usize = 2_000;
 const PIPELINE_MAX: usize = 1_024;
 
-type Job = (Request, oneshot::Sender<Result<Value>>);
+type Job = (Vec<Request>, oneshot::Sender<Result<Vec<Value>>>);
 
 /// One database of one server, for idempotent commands.
 pub(crate) struct Keys {
@@ -52,10 +52,18 @@ impl Keys {
 
     /// The reply, which may be an error.
     pub(crate) async fn reply(&self, request: Request) -> Result<Value> {
+        Ok(self.replies(vec![request]).await?.swap_remove(0))
+    }
+
+    /// Sends requests in one pipeline. The replies may be errors.
+    pub(crate) async fn replies(&self, requests: Vec<Request>) -> Result<Vec<Value>> {
+        if requests.is_empty() {
+            return Ok(Vec::new());
+        }
         let stopped = || Error::new("the connection's task has stopped");
         let (done, reply) = oneshot::channel();
         self.jobs
-            .send((request, done))
+            .send((requests, done))
             .await
             .map_err(|_| stopped())?;
         reply.await.map_err(|_| stopped())?
@@ -63,16 +71,32 @@ impl Keys {
 
     /// Runs a command that must succeed.
     pub(crate) async fn call(&self, request: Request) -> Result<Value> {
-        let summary = request.summary();
-        let reply = self.reply(request).await?;
-        match error_of(&reply) {
-            Some(text) => Err(Error::new(format!("{summary} failed: {text}"))),
-            None => Ok(reply),
-        }
+        Ok(self.call_all(vec![request]).await?.swap_remove(0))
     }
 
-    /// Calls `visit` at least once for every key that exists throughout.
-    pub(crate) async fn for_each(&self, visit: impl AsyncFn(Bytes) -> Result) -> Result {
+    /// Runs commands that must succeed, in one pipeline.
+    pub(crate) async fn call_all(&self, requests: Vec<Request>) -> Result<Vec<Value>> {
+        let replies = self.replies(requests.clone()).await?;
+        for (request, reply) in requests.iter().zip(&replies) {
+            if let Some(text) = error_of(reply) {
+                return Err(Error::new(format!("{} failed: {text}", request.summary())));
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Runs a command that must succeed on each key, in one pipeline.
+    pub(crate) async fn call_on_each(
+        &self,
+        name: &'static str,
+        keys: &[Bytes],
+    ) -> Result<Vec<Value>> {
+        let requests = keys.iter().map(|key| Request::of(name).key(key));
+        self.call_all(requests.collect()).await
+    }
+
+    /// Passes every key that exists throughout to `visit`, at least once.
+    pub(crate) async fn for_each_page(&self, visit: impl AsyncFn(Vec<Bytes>) -> Result) -> Result {
         // A node scans the keys of all databases, also for an empty one.
         if self.side == Side::Target && self.call(Request::of("DBSIZE")).await? == Value::Integer(0)
         {
@@ -83,34 +107,46 @@ impl Keys {
             let request = Request::of("SCAN").arg(cursor).arg("COUNT");
             let keys;
             (next, keys) = page(&self.call(request.number(SCAN_COUNT)).await?);
-            let mut visits = iter(keys)
-                .map(|key| visit(key))
-                .buffer_unordered(VISITORS_MAX);
-            while let Some(outcome) = visits.next().await {
-                outcome?;
-            }
+            visit(keys).await?;
         }
         Ok(())
     }
 }
 
+/// Visits keys concurrently.
+pub(crate) async fn visit_each(keys: Vec<Bytes>, visit: impl AsyncFn(Bytes) -> Result) -> Result {
+    let mut visits = iter(keys)
+        .map(|key| visit(key))
+        .buffer_unordered(VISITORS_MAX);
+    while let Some(outcome) = visits.next().await {
+        outcome?;
+    }
+    Ok(())
+}
+
 async fn serve(mut client: Client, database: u8, mut jobs: mpsc::Receiver<Job>) {
     let mut batch = Vec::new();
     while jobs.recv_many(&mut batch, PIPELINE_MAX).await > 0 {
-        let requests: Vec<_> = batch.iter().map(|job| &job.0).collect();
-        let replies = client.pipeline(database, &requests).await;
-        for (at, (request, done)) in batch.drain(..).enumerate() {
-            let reply = match &replies {
-                // Pipelined reads can share the limit on replies.
-                Ok(replies) if is_too_large(&replies[at]) => {
-                    let alone = client.pipeline(database, &[&request]).await;
-                    alone.map(|mut it| it.swap_remove(0))
-                }
-                Ok(replies) => Ok(replies[at].clone()),
+        let requests: Vec<_> = batch.iter().flat_map(|job| &job.0).collect();
+        let mut replies = (exchange(&mut client, database, &requests).await).map(Vec::into_iter);
+        for (requests, done) in batch.drain(..) {
+            let own = match &mut replies {
+                Ok(replies) => Ok(replies.take(requests.len()).collect()),
                 Err(error) => Err(error.clone()),
             };
             // The receiver is gone if another visitor has failed.
-            drop(done.send(reply));
+            drop(done.send(own));
         }
     }
+}
+
+async fn exchange(client: &mut Client, database: u8, requests: &[&Request]) -> Result<Vec<Value>> {
+    let mut replies = client.pipeline(database, requests).await?;
+    for (reply, request) in replies.iter_mut().zip(requests) {
+        // Pipelined reads can share the limit on replies.
+        if is_too_large(reply) {
+            *reply = client.pipeline(database, &[request]).await?.swap_remove(0);
+        }
+    }
+    Ok(replies)
 }

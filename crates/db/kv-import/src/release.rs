@@ -1,13 +1,12 @@
 //! Gives the target's keys and fields their true deadlines at the cut-over.
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
 use kv_core::database::DATABASES;
 
 use crate::deadlines::{Holds, released};
 use crate::endpoint::Endpoint;
 use crate::error::Result;
-use crate::keys::Keys;
+use crate::keys::{Keys, visit_each};
 use crate::report::{Report, Stage};
 use crate::request::{Request, items, page, string, unsigned};
 
@@ -20,19 +19,23 @@ pub(crate) async fn release(target: &Endpoint, holds: Holds, report: &Report) ->
     report.begin(Stage::Releasing);
     for database in 0..DATABASES {
         let keys = Keys::open(target, database);
-        let visit = async |key: Bytes| {
-            report.progress().done += 1;
-            let on_key = |name| Request::of(name).key(&key);
-            if holds.has_fields && string(&keys.call(on_key("TYPE")).await?) == "hash" {
-                release_fields(&keys, &key).await?;
+        let visit = async |page: Vec<Bytes>| {
+            if holds.has_fields {
+                let kinds = keys.call_on_each("TYPE", &page).await?;
+                let hashes = page.iter().zip(&kinds).filter(|it| string(it.1) == "hash");
+                let hashes = hashes.map(|(key, _)| key.clone()).collect();
+                visit_each(hashes, async |key| release_fields(&keys, &key).await).await?;
             }
-            let deadline = keys.call(on_key("PEXPIRETIME")).await?;
-            if let Some(date_ms) = unsigned(&deadline).and_then(released) {
-                keys.call(on_key("PEXPIREAT").number(date_ms)).await?;
-            }
+            let deadlines = keys.call_on_each("PEXPIRETIME", &page).await?;
+            let writes = page.iter().zip(&deadlines).filter_map(|(key, deadline)| {
+                let date_ms = unsigned(deadline).and_then(released)?;
+                Some(Request::of("PEXPIREAT").key(key).number(date_ms))
+            });
+            keys.call_all(writes.collect()).await?;
+            report.progress().done += page.len() as u64;
             Ok(())
         };
-        keys.for_each(visit).await?;
+        keys.for_each_page(visit).await?;
     }
     Ok(())
 }
@@ -50,9 +53,9 @@ async fn release_fields(keys: &Keys, key: &Bytes) -> Result {
         let writes = (fields.into_iter().zip(items(&deadlines))).filter_map(|(field, deadline)| {
             let date_ms = unsigned(deadline).and_then(released)?;
             let request = Request::of("HPEXPIREAT").key(key).number(date_ms);
-            Some(keys.call(request.arg("FIELDS").number(1).arg(field)))
+            Some(request.arg("FIELDS").number(1).arg(field))
         });
-        try_join_all(writes).await?;
+        keys.call_all(writes.collect()).await?;
     }
     Ok(())
 }

@@ -150,6 +150,11 @@ impl Report {
 impl Progress {
     fn describe(&self) -> String {
         let (bytes, total) = (HumanBytes(self.done), HumanBytes(self.dump_bytes));
+        // Writes since the dump have changed the total.
+        let scanned = || {
+            let total = counted(self.keys.max(self.done), "key");
+            format!("{} of about {total}", HumanCount(self.done))
+        };
         match self.stage {
             Stage::Connecting => "waiting for the servers".to_owned(),
             Stage::Receiving => format!("receiving the dump: {bytes}"),
@@ -159,8 +164,8 @@ impl Progress {
                 let behind = HumanBytes(self.received.saturating_sub(self.applied));
                 format!("applied {}, {behind} behind", counted(self.done, "command"))
             }
-            Stage::Releasing => format!("enabling expiry: {}", counted(self.done, "key")),
-            Stage::Comparing => format!("comparing: {}", counted(self.done, "key")),
+            Stage::Releasing => format!("enabling expiry: {}", scanned()),
+            Stage::Comparing => format!("comparing: {}", scanned()),
         }
     }
 }

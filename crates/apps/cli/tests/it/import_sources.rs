@@ -132,6 +132,38 @@ fn a_url_as_the_target_is_refused_and_not_repeated() {
 }
 
 #[test]
+fn small_values_are_compared_in_bulk_unless_the_source_denies_their_sizes() {
+    for rule in ["+memory", "-memory"] {
+        let Some(mut it) = Following::start("") else {
+            return;
+        };
+        let fill = "for i = 1, 1000 do redis.call('setex', 's' .. i, 9000, i) \
+            redis.call('hset', 'h' .. i, 'f', i) redis.call('rpush', 'l' .. i, i) end";
+        (redis::cmd("EVAL").arg(fill).arg(0).exec(&mut it.source)).unwrap();
+        it.write(&format!("ACL SETUSER default {rule}|SET last 1"));
+        wait_until("the target has caught up", || {
+            call(&mut it.target, "EXISTS last")
+        });
+        for line in "APPEND s1 x|PERSIST s2|HSET h3 g 1|DEL l4 l5|SADD l5 5".split('|') {
+            call::<()>(&mut it.target, line);
+        }
+        let log = it.cut_over(1);
+        let keys = log
+            .lines()
+            .filter_map(|line| line.strip_prefix("differs: key \""));
+        let mut keys: Vec<_> = keys.filter_map(|rest| rest.split('"').next()).collect();
+        keys.sort_unstable();
+        assert_eq!(keys, ["h3", "l4", "l5", "s1", "s2"], "{log}");
+        let stats: String = call(&mut it.source, "INFO commandstats");
+        let detailed = if rule == "+memory" { 1 } else { 1_000 };
+        assert!(
+            stats.contains(&format!("hlen:calls={detailed},")),
+            "{stats}"
+        );
+    }
+}
+
+#[test]
 fn a_flood_of_differences_is_cut_short() {
     let Some(mut it) = Following::start("") else {
         return;

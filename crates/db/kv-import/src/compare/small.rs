@@ -1,0 +1,91 @@
+//! Compares the small values of a page of keys in a few round trips, while writers are stopped.
+//!
+//! It only confirms that keys are identical. All others get the detailed comparison.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use resp::Value;
+
+use super::{Database, deadline_command, deadline_in};
+use crate::error::Result;
+use crate::keys::BYTES_IN_FLIGHT_MAX;
+use crate::request::{Request, error_of, string, unsigned};
+
+/// A key that takes more of the source's memory is read in pages.
+const SMALL_BYTES_MAX: u64 = 8 << 10;
+
+/// More than a small hash table has elements, so that no large one is overlooked.
+const SAMPLES: &str = "1024";
+
+impl Database<'_> {
+    /// Returns the keys that are large, or may differ.
+    pub(super) async fn unconfirmed(&self, keys: Vec<Bytes>) -> Result<Vec<Bytes>> {
+        let Some(sizes) = self.sizes(&keys).await? else {
+            return Ok(keys);
+        };
+        let (kinds, theirs, ours) = tokio::try_join!(
+            self.source.call_on_each("TYPE", &keys),
+            (self.source).call_on_each(deadline_command(self.has_dates), &keys),
+            self.target.call_on_each(deadline_command(true), &keys),
+        )?;
+        let (mut small, mut rest, mut bytes_max) = (Vec::new(), Vec::new(), 1);
+        for (at, key) in keys.into_iter().enumerate() {
+            let theirs = deadline_in(&theirs[at], self.has_dates);
+            let ours = deadline_in(&ours[at], true);
+            match (unsigned(&sizes[at]), self.whole_read(&kinds[at], &key)) {
+                (Some(bytes @ ..=SMALL_BYTES_MAX), Some(read)) if self.agree(theirs, ours) => {
+                    bytes_max = bytes_max.max(bytes);
+                    small.push((key, read));
+                }
+                _ => rest.push(key),
+            }
+        }
+        let count = usize::try_from(u64::from(BYTES_IN_FLIGHT_MAX) / bytes_max).unwrap_or(1);
+        for part in small.chunks(count) {
+            let reads = || part.iter().map(|(_, read)| read.clone()).collect();
+            let (theirs, ours) =
+                tokio::try_join!(self.source.replies(reads()), self.target.replies(reads()))?;
+            for ((key, _), (theirs, ours)) in part.iter().zip(theirs.iter().zip(&ours)) {
+                if theirs != ours || error_of(theirs).is_some() {
+                    rest.push(key.clone());
+                }
+            }
+        }
+        Ok(rest)
+    }
+
+    /// The memory that keys take at the source, unless its user may not ask for that.
+    async fn sizes(&self, keys: &[Bytes]) -> Result<Option<Vec<Value>>> {
+        if self.refuses_sizes.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let usage = |key| {
+            Request::of("MEMORY USAGE")
+                .key(key)
+                .arg("SAMPLES")
+                .arg(SAMPLES)
+        };
+        match self.source.replies(keys.iter().map(usage).collect()).await {
+            // Any other cause also fails the detailed comparison.
+            Err(error) if !error.is_transient() => {
+                self.refuses_sizes.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            sizes => sizes.map(Some),
+        }
+    }
+
+    /// The command that returns all of a value, and fails for any other type.
+    fn whole_read(&self, kind: &Value, key: &Bytes) -> Option<Request> {
+        let on_key = |name| Request::of(name).key(key);
+        Some(match &string(kind)[..] {
+            b"string" => on_key("GET"),
+            b"hash" if !self.has_field_deadlines => on_key("HGETALL"),
+            b"list" => on_key("LRANGE").arg("0").arg("-1"),
+            b"set" => on_key("SMEMBERS"),
+            b"zset" => on_key("ZRANGE").arg("0").arg("-1").arg("WITHSCORES"),
+            _ => return None,
+        })
+    }
+}
