@@ -235,7 +235,6 @@ impl Connection {
                 Next::Users(command, control) => self.change_users(command, control).await,
                 Next::Slots(control) => self.change_slots(control).await,
                 Next::Sleep(pause) => {
-                    self.flush().await?;
                     tokio::time::sleep(pause).await;
                     self.took(pause);
                 }

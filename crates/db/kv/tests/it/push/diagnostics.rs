@@ -95,7 +95,8 @@ async fn a_latency_spike_is_recorded_once_monitoring_is_on() {
     client.send("DEBUG SLEEP 0.03\nLATENCY LATEST").await;
     client.expect(&["OK", "[]"]).await;
     client.call("CONFIG SET latency-monitor-threshold 20").await;
-    client.call("DEBUG SLEEP 0.03").await;
+    // The reply follows the pause, so another connection sees the spike at once.
+    site.connect(n(1)).await.call("DEBUG SLEEP 0.03").await;
     assert!(
         client
             .call("LATENCY LATEST")
