@@ -99,7 +99,7 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
             () = signals.insisted() => Some(OUTCOME_UNKNOWN),
         };
         if let Some(text) = failure {
-            return Err(error.context(Hint::new(text, "try again")));
+            return Err(error.context(Hint::new(text, "remove the cause, then try again")));
         }
     }
     note!(
