@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use cli_base::process::{self, DUPLICATE_WINDOW};
 
-use crate::compare::{Repair, Scope, compare, is_before_redis_7};
+use crate::compare::{Repair, Scope, compare, evictions, is_before_redis_7};
 use crate::convert::{Converter, Expiry};
 use crate::deadlines::{Holds, now_ms};
 use crate::dump::Dump;
 use crate::endpoint::{Endpoint, Security, Side};
 use crate::error::{Error, Result};
+use crate::keys::Keys;
 use crate::live::Stream;
 use crate::release::release;
 use crate::report::{Report, Stage, counted};
@@ -252,8 +253,10 @@ impl Import {
     ) -> Result {
         let (sides, report) = ((source, &self.target), &self.report);
         let has_fields = translator.holds.has_fields;
-        let is_old = signals.interrupt(is_before_redis_7(source)).await;
-        let is_old = is_old.map_err(|it| it.with_hint(UNCOMPARED))?;
+        let stats = Keys::open(source, 0);
+        let state = async { Ok((is_before_redis_7(source).await?, evictions(&stats).await?)) };
+        let state = signals.interrupt(state).await;
+        let (is_old, evicted) = state.map_err(|it| it.with_hint(UNCOMPARED))?;
         let scope = if is_old || translator.is_inexact || report.progress().refusals > 0 {
             Some(Scope::All)
         } else {
@@ -262,7 +265,7 @@ impl Import {
         let mut may_differ = true;
         if let Some(scope) = scope {
             target.expects_repair = false;
-            let repair = Repair::new(scope, target);
+            let repair = Repair::new(scope, target, source, evicted);
             let repaired = signals.interrupt(async move {
                 compare(sides, has_fields, Some(&repair), report).await?;
                 repair.finish().await
@@ -272,6 +275,15 @@ impl Import {
         if may_differ {
             let compared = signals.interrupt(compare(sides, has_fields, None, report));
             compared.await.map_err(|it| it.with_hint(UNCOMPARED))?;
+        }
+        let since = signals.interrupt(evictions(&stats)).await;
+        let since = since.map_err(|it| it.with_hint(UNCOMPARED))?;
+        if since > evicted {
+            let keys = counted(since - evicted, "key");
+            report.say(&format!(
+                "the source evicted {keys} during the comparison, because it is at its maxmemory; \
+                 the cluster keeps every evicted key"
+            ));
         }
         let progress = *report.progress();
         if progress.copied_again > 0 {

@@ -22,7 +22,8 @@ use crate::keys::{Keys, visit_each};
 use crate::report::{Report, Stage};
 use crate::request::{Request, info, quoted, string, unsigned};
 
-const PAGE_ELEMENTS: usize = 256;
+/// The page lengths that are tried for a collection, until its pages are small enough.
+const PAGE_ELEMENTS: [usize; 3] = [256, 16, 1];
 
 struct Database<'a> {
     number: u8,
@@ -48,6 +49,13 @@ pub(crate) async fn is_before_redis_7(source: &Endpoint) -> Result<bool> {
     let version = info(&server, "redis_version");
     let major = version.and_then(|it| it.split('.').next()?.parse::<u32>().ok());
     Ok(major.is_none_or(|it| it < 7))
+}
+
+/// The number of keys that the source has evicted since it started.
+pub(crate) async fn evictions(source: &Keys) -> Result<u64> {
+    let stats = source.call(Request::of("INFO stats")).await?;
+    let count = info(&stats, "evicted_keys").and_then(|it| it.parse().ok());
+    Ok(count.unwrap_or(0))
 }
 
 /// Reports each key that differs, or hands it to `repair`.
@@ -116,9 +124,11 @@ impl Database<'_> {
             deadline(&self.source, key, self.has_dates),
             deadline(&self.target, key, true)
         )?;
-        let mut outcome = self.pair(key, PAGE_ELEMENTS).compare().await;
-        if matches!(outcome, Err(Mismatch::TooLarge)) {
-            outcome = self.pair(key, 1).compare().await;
+        let mut outcome = Err(Mismatch::TooLarge);
+        for page in PAGE_ELEMENTS {
+            if matches!(outcome, Err(Mismatch::TooLarge)) {
+                outcome = self.pair(key, page).compare().await;
+            }
         }
         let reason = match outcome {
             Ok(()) if self.agree(theirs, ours) => return Ok(()),

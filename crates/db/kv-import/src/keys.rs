@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 use crate::client::Client;
 use crate::endpoint::{Endpoint, Side};
 use crate::error::{Error, Result};
-use crate::request::{Request, error_of, is_too_large, page, unsigned};
+use crate::request::{Request, error_of, is_too_large, items, page};
 
 /// The keys that are visited at once. Each may have a value or a page in memory.
 const VISITORS_MAX: usize = 128;
@@ -26,7 +26,7 @@ type Job = (Vec<Request>, oneshot::Sender<Result<Vec<Value>>>);
 pub(crate) struct Keys {
     jobs: mpsc::Sender<Job>,
     side: Side,
-    /// Bytes of strings in flight.
+    /// Bytes of values in flight.
     budget: Semaphore,
 }
 
@@ -41,13 +41,12 @@ impl Keys {
         }
     }
 
-    /// Waits until a string may be read.
-    pub(crate) async fn reserve(&self, key: &Bytes) -> Result<Option<SemaphorePermit<'_>>> {
-        let length = unsigned(&self.reply(Request::of("STRLEN").key(key)).await?);
-        let bytes = u32::try_from(length.unwrap_or(0)).unwrap_or(u32::MAX);
+    /// Waits until a reply of this size may be requested.
+    pub(crate) async fn reserve(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let reserved = self.budget.acquire_many(bytes.min(BYTES_IN_FLIGHT_MAX));
         // It is never closed.
-        Ok(reserved.await.ok())
+        reserved.await.ok()
     }
 
     /// The reply, which may be an error.
@@ -110,6 +109,15 @@ impl Keys {
             visit(keys).await?;
         }
         Ok(())
+    }
+}
+
+/// The approximate size of a reply on the wire.
+pub(crate) fn bytes_of(reply: &Value) -> u64 {
+    const FRAMING_BYTES: u64 = 8;
+    match reply {
+        Value::Bulk(bytes) => FRAMING_BYTES + bytes.len() as u64,
+        _ => FRAMING_BYTES + items(reply).iter().map(bytes_of).sum::<u64>(),
     }
 }
 

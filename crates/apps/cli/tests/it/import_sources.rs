@@ -163,6 +163,55 @@ fn small_values_are_compared_in_bulk_unless_the_source_denies_their_sizes() {
     }
 }
 
+/// Waits for the target, then lets the source evict once it needs more than `headroom` bytes.
+fn limit_memory(it: &mut Following, headroom: u64) {
+    it.write("SET last 1");
+    wait_until("the target has caught up", || {
+        call(&mut it.target, "EXISTS last")
+    });
+    let memory: redis::InfoDict = call(&mut it.source, "INFO memory");
+    let limit = memory.get::<u64>("used_memory").unwrap() + headroom;
+    it.write(&format!(
+        "CONFIG SET maxmemory-policy allkeys-random|CONFIG SET maxmemory {limit}"
+    ));
+}
+
+#[test]
+fn no_key_is_lost_to_eviction_while_large_collections_are_compared() {
+    let Some(mut it) = Following::start("") else {
+        return;
+    };
+    it.write("CONFIG SET list-compress-depth 1");
+    // Each kind of value is twice the headroom.
+    let fill = "local i, long = ARGV[1], string.rep('x', 200000) \
+        redis.call('rpush', 'compressed' .. i, 'a', long, 'b') redis.call('rpush', 'one', long) \
+        redis.call('hset', 'h' .. i, 'f', long) redis.call('xadd', 'x' .. i, '*', 'f', long) \
+        for j = 1, 5 do redis.call('sadd', 's' .. i, j .. string.rep('x', 40000)) end";
+    for nth in 0..120 {
+        let mut script = redis::cmd("EVAL");
+        (script.arg(fill).arg(0).arg(nth).exec(&mut it.source)).unwrap();
+    }
+    limit_memory(&mut it, 12 << 20);
+    let log = it.cut_over(0);
+    assert_eq!(call::<u64>(&mut it.source, "DBSIZE"), 482, "{log}");
+}
+
+#[test]
+fn a_key_that_the_source_evicts_during_the_comparison_survives_in_the_target() {
+    let Some(mut it) = Following::start("") else {
+        return;
+    };
+    // After `ZREMRANGEBYLEX` the importer copies again whatever differs.
+    it.write("ZADD z 1 a 2 b|ZREMRANGEBYLEX z [a [a");
+    for nth in 0..200 {
+        it.write(&format!("SETRANGE s{nth} 50000 x"));
+    }
+    limit_memory(&mut it, 300_000);
+    let log = it.cut_over(1);
+    assert!(log.contains("the source evicted"), "{log}");
+    assert_eq!(call::<u64>(&mut it.target, "DBSIZE"), 202, "{log}");
+}
+
 #[test]
 fn a_flood_of_differences_is_cut_short() {
     let Some(mut it) = Following::start("") else {

@@ -13,9 +13,10 @@ use rdb::Event;
 use resp::Value;
 use tokio::sync::Mutex;
 
-use super::{Database, deadline};
+use super::{Database, deadline, evictions};
 use crate::convert::{Converter, Expiry};
 use crate::deadlines::now_ms;
+use crate::endpoint::Endpoint;
 use crate::error::Result;
 use crate::keys::Keys;
 use crate::plan::Plan;
@@ -36,15 +37,20 @@ pub(crate) struct Repair {
     /// Its lock also ensures that only one value is in memory at a time.
     target: Mutex<Target>,
     has_found_difference: AtomicBool,
+    /// The source's database 0, and its eviction count before the comparison.
+    source: Keys,
+    evicted: u64,
 }
 
 impl Repair {
-    pub(crate) fn new(scope: Scope, target: Target) -> Self {
+    pub(crate) fn new(scope: Scope, target: Target, source: &Endpoint, evicted: u64) -> Self {
         Self {
             scope,
             marker: target.marker().clone(),
             target: Mutex::new(target),
             has_found_difference: AtomicBool::new(false),
+            source: Keys::open(source, 0),
+            evicted,
         }
     }
 
@@ -75,6 +81,9 @@ impl Repair {
                 expires_ms,
             };
             Converter::new(Expiry::At(now_ms())).convert_payload(event, &payload, &mut plan);
+        } else if evictions(&self.source).await? > self.evicted {
+            // The comparison may have caused this loss, and then the target has the only copy.
+            return Ok(());
         }
         let name = database.name(key);
         database.report.copy_again(&format!("{name}: {reason}"));

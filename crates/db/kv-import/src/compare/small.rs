@@ -9,7 +9,7 @@ use resp::Value;
 
 use super::{Database, deadline_command, deadline_in};
 use crate::error::Result;
-use crate::keys::BYTES_IN_FLIGHT_MAX;
+use crate::keys::{BYTES_IN_FLIGHT_MAX, bytes_of};
 use crate::request::{Request, error_of, string, unsigned};
 
 /// A key that takes more of the source's memory is read in pages.
@@ -41,14 +41,17 @@ impl Database<'_> {
                 _ => rest.push(key),
             }
         }
-        let count = usize::try_from(u64::from(BYTES_IN_FLIGHT_MAX) / bytes_max).unwrap_or(1);
-        for part in small.chunks(count) {
-            let reads = || part.iter().map(|(_, read)| read.clone()).collect();
-            let (theirs, ours) =
-                tokio::try_join!(self.source.replies(reads()), self.target.replies(reads()))?;
-            for ((key, _), (theirs, ours)) in part.iter().zip(theirs.iter().zip(&ours)) {
-                if theirs != ours || error_of(theirs).is_some() {
-                    rest.push(key.clone());
+        let reads = |part: &[(Bytes, Request)]| part.iter().map(|it| it.1.clone()).collect();
+        for part in small.chunks(reads_max(bytes_max)) {
+            let ours = self.target.replies(reads(part)).await?;
+            // A compressed list is far larger than the memory that it takes at the source.
+            let count = reads_max(ours.iter().map(bytes_of).max().unwrap_or(1));
+            for (part, ours) in part.chunks(count).zip(ours.chunks(count)) {
+                let theirs = self.source.replies(reads(part)).await?;
+                for ((key, _), (theirs, ours)) in part.iter().zip(theirs.iter().zip(ours)) {
+                    if theirs != ours || error_of(theirs).is_some() {
+                        rest.push(key.clone());
+                    }
                 }
             }
         }
@@ -88,4 +91,9 @@ impl Database<'_> {
             _ => return None,
         })
     }
+}
+
+/// How many replies of this size may be in flight.
+fn reads_max(bytes: u64) -> usize {
+    usize::try_from(u64::from(BYTES_IN_FLIGHT_MAX) / bytes).map_or(1, |count| count.max(1))
 }

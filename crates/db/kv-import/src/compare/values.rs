@@ -1,11 +1,15 @@
 //! Compares the values of one key.
+//!
+//! The source's replies must stay within [`BYTES_IN_FLIGHT_MAX`], and it cannot tell their size in
+//! advance. So a page is read from the target first, and that size is reserved at the source.
 
 use bytes::Bytes;
 use resp::Value;
+use tokio::sync::SemaphorePermit;
 
 use crate::deadlines::{held, now_ms};
 use crate::error::Error;
-use crate::keys::Keys;
+use crate::keys::{BYTES_IN_FLIGHT_MAX, Keys, bytes_of};
 use crate::request::{Request, error_of, is_too_large, items, page, quoted, string, unsigned};
 
 /// A difference is excused if the key or field expires within this time.
@@ -16,7 +20,7 @@ const DEADLINE_TOLERANCE_MS: u64 = 5_000;
 
 pub(super) enum Mismatch {
     Differs(String),
-    /// A page exceeds the target's limit on replies.
+    /// A page exceeds the target's limit on replies, or the source's budget.
     TooLarge,
     Failed(Error),
 }
@@ -40,6 +44,7 @@ impl Pair<'_> {
             (b"none", b"none") => Ok(()),
             // Expired fields may be counted, and the last one takes the key with it.
             (b"hash" | b"none", b"hash" | b"none") if self.has_field_deadlines => {
+                let _reserved = self.reserve_scan("HSCAN").await?;
                 self.fields(self.source, self.target).await?;
                 self.fields(self.target, self.source).await
             }
@@ -51,6 +56,7 @@ impl Pair<'_> {
             (b"set", b"set") => self.members().await,
             (b"hash", b"hash") => {
                 self.same_size("HLEN").await?;
+                let _reserved = self.reserve_scan("HSCAN").await?;
                 self.fields(self.source, self.target).await
             }
             (b"stream", b"stream") => self.streams().await,
@@ -59,8 +65,8 @@ impl Pair<'_> {
     }
 
     async fn strings(&self) -> Checked {
-        let reserved = self.source.reserve(self.key).await;
-        let _reserved = reserved.map_err(Mismatch::Failed)?;
+        let length = unsigned(&call(self.source, self.on_key("STRLEN")).await?);
+        let _reserved = self.source.reserve(length.unwrap_or(0)).await;
         let (theirs, ours) = self.both(self.on_key("GET")).await?;
         let is_sketch = |it: &Value| string(it).starts_with(b"HYLL");
         if theirs != ours && is_sketch(&theirs) && is_sketch(&ours) {
@@ -79,7 +85,7 @@ impl Pair<'_> {
                 .on_key(name)
                 .number(start)
                 .number(start + self.page - 1);
-            let (theirs, ours) = self.both(request.args(options)).await?;
+            let (theirs, ours) = self.both_pages(request.args(options)).await?;
             let (theirs, ours) = (items(&theirs), items(&ours));
             // Servers print the same score with different digits.
             let is_same = |(at, (a, b)): (usize, (&Value, &Value))| {
@@ -99,6 +105,7 @@ impl Pair<'_> {
 
     async fn members(&self) -> Checked {
         self.same_size("SCARD").await?;
+        let _reserved = self.reserve_scan("SSCAN").await?;
         let mut next = Some(Bytes::from("0"));
         while let Some(cursor) = next {
             let members;
@@ -152,7 +159,7 @@ impl Pair<'_> {
     async fn streams(&self) -> Checked {
         let entries = |start| self.on_key("XRANGE").arg(start).arg("+").arg("COUNT");
         self.ids(entries, "its entries differ").await?;
-        let (theirs, ours) = self.both(self.on_key("XINFO STREAM")).await?;
+        let (theirs, ours) = self.both_pages(self.on_key("XINFO STREAM")).await?;
         let last_id = |it| property(it, "last-generated-id");
         require(last_id(&theirs) == last_id(&ours), "its last id differs")?;
         let (theirs, ours) = self.both(self.on_key("XINFO GROUPS")).await?;
@@ -172,7 +179,7 @@ impl Pair<'_> {
     async fn ids(&self, request: impl Fn(String) -> Request, reason: &str) -> Checked {
         let mut next = Some("-".to_owned());
         while let Some(start) = next {
-            let (theirs, ours) = self.both(request(start).number(self.page)).await?;
+            let (theirs, ours) = self.both_pages(request(start).number(self.page)).await?;
             let [theirs, ours] = [&theirs, &ours].map(|rows| {
                 let rows = items(rows).iter().map(|row| items(row).first_chunk::<2>());
                 rows.collect::<Vec<_>>()
@@ -197,6 +204,31 @@ impl Pair<'_> {
     ) -> Checked<(Option<Bytes>, Vec<Bytes>)> {
         let request = self.on_key(name).arg(cursor).arg("COUNT").number(self.page);
         Ok(page(&call(keys, request).await?))
+    }
+
+    /// Reserves the size of the target's first page for a whole scan. The sides scan in different
+    /// orders, so this is an estimate.
+    async fn reserve_scan(&self, name: &'static str) -> Checked<Option<SemaphorePermit<'_>>> {
+        let request = self.on_key(name).arg("0").arg("COUNT").number(self.page);
+        let reply = call(self.target, request).await?;
+        let bytes = self.page_bytes(items(&reply).last().unwrap_or(&reply))?;
+        drop(reply);
+        Ok(self.source.reserve(bytes).await)
+    }
+
+    async fn both_pages(&self, request: Request) -> Checked<(Value, Value)> {
+        let ours = call(self.target, request.clone()).await?;
+        let _reserved = self.source.reserve(self.page_bytes(&ours)?).await;
+        Ok((call(self.source, request).await?, ours))
+    }
+
+    /// The size of a page, unless it must be shorter. No page is smaller than its largest element.
+    fn page_bytes(&self, page: &Value) -> Checked<u64> {
+        let (bytes, largest) = (bytes_of(page), items(page).iter().map(bytes_of).max());
+        let fits = bytes - largest.unwrap_or(0) <= u64::from(BYTES_IN_FLIGHT_MAX);
+        (fits || self.page == 1)
+            .then_some(bytes)
+            .ok_or(Mismatch::TooLarge)
     }
 
     async fn both(&self, request: Request) -> Checked<(Value, Value)> {
