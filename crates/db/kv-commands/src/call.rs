@@ -3,6 +3,7 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use kv_core::collections::{Call, Group, Op, Token, take_short_bulk, take_token, tokens};
+use kv_core::database::{qualify, split};
 use kv_core::limits::COMMAND_KEYS_MAX;
 use kv_core::{Batch, ClusterTime, Command, Reply, Seen};
 use resp::{Encoder, Protocol, Request};
@@ -32,11 +33,31 @@ pub(crate) fn command<'a>(
     Ok(Command::Call(call))
 }
 
-/// The seed of a request, unless it has too many arguments.
-fn seed(op: &Op, request: &Request<'_>) -> Result<u64, CommandError> {
+/// Whether a key has a database's prefix, but is not what qualifying the rest gives. A call strips
+/// the prefix and adds it again, so it would be routed by one key and write another.
+#[must_use]
+pub fn has_malformed_key(op: &'static Op, request: &Request<'_>) -> bool {
+    let is_malformed = |key: &[u8]| {
+        let (database, bare) = split(key);
+        database != 0 && *qualify(database, bare) != *key
+    };
+    // The keys are located only if some argument is suspect.
+    request.iter().any(is_malformed) && {
+        let call = Call::new(op, request.iter().skip(1), 0);
+        call.keys().iter().any(|key| is_malformed(key))
+    }
+}
+
+/// The seed of a request, unless it has too many arguments or a malformed key.
+fn seed(op: &'static Op, request: &Request<'_>) -> Result<u64, CommandError> {
     if request.len() > COMMAND_KEYS_MAX {
         return Err(CommandError::fixed(
             "ERR a command is limited to 1,048,576 arguments; split it",
+        ));
+    }
+    if has_malformed_key(op, request) {
+        return Err(CommandError::fixed(
+            "ERR the key starts with the reserved prefix of a database, but is malformed",
         ));
     }
     Ok(match op.is_random {

@@ -26,6 +26,7 @@ mod spec;
 mod table;
 pub mod unknown;
 
+pub use call::has_malformed_key;
 pub use error::CommandError;
 pub use flags::{Flags, Keys};
 pub use listing::{Listing, Method, Walk};

@@ -508,6 +508,10 @@ fn check_level(frontend: &Frontend, command: Command) -> Result<Command, Rejecte
 fn blocking_command(command: Command, request: &Request<'_>) -> Option<Box<BlockingCommand>> {
     let spec = command.spec;
     let op = spec.op.filter(|_| spec.flags.has(Flags::BLOCKING))?;
+    if kv_commands::has_malformed_key(op, request) {
+        // It is refused like a command that does not block.
+        return None;
+    }
     BlockingCommand::parse(op, &request.iter().collect::<Vec<_>>()).map(Box::new)
 }
 

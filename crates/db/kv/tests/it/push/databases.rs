@@ -1,5 +1,7 @@
 //! The sizes of databases, and `FLUSHDB` and `SWAPDB` beside many keys.
 
+use tokio::io::AsyncWriteExt as _;
+
 use super::Site;
 use crate::cluster::n;
 
@@ -82,4 +84,31 @@ async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
         let reply = client.call("EXEC").await;
         assert!(reply.contains("limited to 50,000 keys"), "{reply}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefixed_key_with_a_wrong_tag_is_refused_and_changes_no_other_key() {
+    const KEY: &str = r#""\x00\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4\x01{aa}k""#;
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    assert_eq!(client.retry("SET ready 1").await, "OK");
+    assert_eq!(client.call("SELECT 1").await, "OK");
+    let mut inline = async |line: &str| {
+        let line = format!("{line}\r\n");
+        client.stream.write_all(line.as_bytes()).await.unwrap();
+        client.next().await
+    };
+    // The same bytes are valid as an element.
+    assert_eq!(inline(&format!("RPUSH k {KEY}")).await, "1");
+    for line in [
+        format!("RPUSH {KEY} v"),
+        format!("LLEN {KEY}"),
+        format!("BLPOP none {KEY} 1"),
+        format!("LMOVE k {KEY} LEFT LEFT"),
+        format!("EVAL \"return redis.call('lpop',ARGV[1])\" 0 {KEY}"),
+    ] {
+        let reply = inline(&line).await;
+        assert!(reply.contains("reserved prefix"), "{line}: {reply}");
+    }
+    assert_eq!(client.call("LLEN k").await, "1");
 }
