@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use kv_proto::admin::v1::StatusRequest;
 use kv_proto::admin::v1::admin_client::AdminClient;
+use listen::Boxed;
 use stdx::Backoff;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
@@ -36,17 +37,19 @@ impl Client {
     }
 
     /// Passes over up to `count` silent nodes, each after at most a quarter of the timeout.
-    pub(super) async fn probe_nodes(&self, count: usize) {
-        let span = self.attempt_timeout.min(self.timeout / 4);
-        for _ in 1..self.channels.count().min(count + 1) {
-            let target = self.channels.preferred();
-            let mut admin = AdminClient::new(target.channel.clone());
-            // Any outcome but silence leaves the diagnosis to the request itself.
-            if timeout(span, admin.status(StatusRequest {})).await.is_ok() {
-                return;
+    pub(super) fn probe_nodes(&self, count: usize) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            let span = self.attempt_timeout.min(self.timeout / 4);
+            for _ in 1..self.channels.count().min(count + 1) {
+                let target = self.channels.preferred();
+                let mut admin = AdminClient::new(target.channel.clone());
+                // Any outcome but silence leaves the diagnosis to the request itself.
+                if timeout(span, admin.status(StatusRequest {})).await.is_ok() {
+                    return;
+                }
+                self.channels.avoid(&target);
             }
-            self.channels.avoid(&target);
-        }
+        })
     }
 
     /// A request with the credentials and a timeout.

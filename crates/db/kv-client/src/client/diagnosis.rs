@@ -5,7 +5,7 @@ use core::error::Error as _;
 use std::collections::BTreeMap;
 
 use listen::grpc::distrust;
-use listen::{Protocol, probe};
+use listen::{Boxed, Protocol, probe};
 use stdx::error::chain;
 use tonic::{Code, Status};
 
@@ -32,38 +32,44 @@ impl Search {
     }
 
     /// A better error than the transport's if the server is not a node; otherwise `None`.
-    pub(super) async fn explain(&mut self, target: &Target, status: &Status) -> Option<Failed> {
-        let address = &target.address;
-        // A status from a node has no error source, and a plain HTTP server implements no gRPC
-        // method.
-        let is_strange = status.source().is_some() || status.code() == Code::Unimplemented;
-        let trouble = status.source().filter(|_| was_not_sent(status));
-        let why = if let Some(trouble) = trouble.and_then(distrust) {
-            Some(Failed {
-                code: Code::Unimplemented,
-                message: format!("{address}: {trouble}").into(),
-                reason: UNTRUSTED.into(),
-            })
-        } else if !is_strange {
-            self.vain.remove(address);
-            return None;
-        } else if let Some(Some(known)) = self.vain.get(address) {
-            Some(known.clone())
-        } else if was_not_sent(status) {
-            None
-        } else {
-            let protocol = probe(address).await;
-            let what = protocol.and_then(|protocol| self.describe(protocol, status));
-            what.map(|what| Failed {
-                code: Code::Unimplemented,
-                message: format!("{address} {what}").into(),
-                reason: Box::default(),
-            })
-        };
-        if why.is_some() || was_not_sent(status) {
-            self.vain.insert(address.clone(), why.clone());
-        }
-        why
+    pub(super) fn explain<'a>(
+        &'a mut self,
+        target: &'a Target,
+        status: &'a Status,
+    ) -> Boxed<'a, Option<Failed>> {
+        Box::pin(async move {
+            let address = &target.address;
+            // A status from a node has no error source, and a plain HTTP server implements no gRPC
+            // method.
+            let is_strange = status.source().is_some() || status.code() == Code::Unimplemented;
+            let trouble = status.source().filter(|_| was_not_sent(status));
+            let why = if let Some(trouble) = trouble.and_then(distrust) {
+                Some(Failed {
+                    code: Code::Unimplemented,
+                    message: format!("{address}: {trouble}").into(),
+                    reason: UNTRUSTED.into(),
+                })
+            } else if !is_strange {
+                self.vain.remove(address);
+                return None;
+            } else if let Some(Some(known)) = self.vain.get(address) {
+                Some(known.clone())
+            } else if was_not_sent(status) {
+                None
+            } else {
+                let protocol = probe(address).await;
+                let what = protocol.and_then(|protocol| self.describe(protocol, status));
+                what.map(|what| Failed {
+                    code: Code::Unimplemented,
+                    message: format!("{address} {what}").into(),
+                    reason: Box::default(),
+                })
+            };
+            if why.is_some() || was_not_sent(status) {
+                self.vain.insert(address.clone(), why.clone());
+            }
+            why
+        })
     }
 
     /// Describes the mismatch with a server that answers plaintext in this protocol.

@@ -1,6 +1,5 @@
 //! Reads, writes, locks and watches, wherever the keys are.
 
-use core::pin::Pin;
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 
@@ -24,8 +23,6 @@ use crate::trace::Record;
 
 /// The time for which the reply to an idempotent write is kept for retries.
 pub const ANSWER_KEPT: Duration = Duration::from_secs(600);
-
-type Routed<'a> = Pin<Box<dyn Future<Output = Result<Vec<Reply>, ExecuteError>> + Send + 'a>>;
 
 /// The data API of a node. It routes each request to the groups that own its keys.
 #[derive(Clone, Debug)]
@@ -56,7 +53,7 @@ impl Database {
         order: Order,
     ) -> Result<Vec<Reply>, ExecuteError> {
         if self.is_sharded() {
-            return self.route(batch, order).await;
+            return self.home.execute_anywhere(batch, order).await;
         }
         // Only a leader with a lease knows for certain that the cluster is not sharded.
         let kept = self.try_read().is_none().then(|| batch.clone());
@@ -67,21 +64,15 @@ impl Database {
                 .await
                 .map_err(execute_error)?
         {
-            return self.route(batch, order).await;
+            return self.home.execute_anywhere(batch, order).await;
         }
         let replies = self.home.execute_in_group(batch).await?;
         match kept {
             Some(batch) if replies.iter().any(is_moving) => {
-                Box::pin(self.home.execute_moved(&batch, replies, order)).await
+                self.home.execute_moved(&batch, replies, order).await
             }
             _ => Ok(replies),
         }
-    }
-
-    /// Type-erased: proving that the router's nested futures are `Send` would otherwise exceed the
-    /// compiler's recursion limit in every frontend.
-    fn route(&self, batch: Batch, order: Order) -> Routed<'_> {
-        Box::pin(self.home.execute_anywhere(batch, order))
     }
 
     /// Whether reads may go into the log. False for the text format, which they would clutter.

@@ -15,6 +15,7 @@
 //! with the initial one.
 
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
+use listen::Boxed;
 use shard_core::{CONTROLLER, Configuration};
 use stdx::{GroupId, NodeId};
 use tokio::time::{sleep, timeout};
@@ -135,14 +136,16 @@ impl ReplicaHandle {
 
     /// Reads group 0's records, including the latest configuration, linearizably. The group must
     /// exist or be starting.
-    pub(super) async fn certain_records(&self) -> Result<SystemRecords, ShardError> {
-        let controller = self.wait_for_controller().await?;
-        controller.read_barrier().await?;
-        if controller.view().system().get(RECORD).is_none() {
-            self.write_first_records().await?;
+    pub(super) fn certain_records(&self) -> Boxed<'_, Result<SystemRecords, ShardError>> {
+        Box::pin(async move {
+            let controller = self.wait_for_controller().await?;
             controller.read_barrier().await?;
-        }
-        Ok(controller.view().system().clone())
+            if controller.view().system().get(RECORD).is_none() {
+                self.write_first_records().await?;
+                controller.read_barrier().await?;
+            }
+            Ok(controller.view().system().clone())
+        })
     }
 
     /// Group 0's locally applied records; empty if this node has no replica of it.

@@ -10,6 +10,7 @@ pub(crate) mod remote;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kv_core::{Change, Piece, Revision};
+use listen::Boxed;
 use shard_core::Configuration;
 use stdx::{GroupId, LogIndex};
 use tokio::sync::{mpsc, watch};
@@ -210,41 +211,47 @@ impl Following {
         groups.map(|(id, group)| (*id, group.next)).collect()
     }
 
-    async fn add(&mut self, group: GroupId, from: Option<LogIndex>) -> Result<(), FollowError> {
-        let (go_on, asked) = mpsc::channel(1);
-        let teller = self.teller.clone();
-        let mut backoff = Backoff::new(self.handle.node().config.leader_wait);
-        let next = loop {
-            if let Some(here) = self.handle.of_group(group) {
-                let watch = begin_here(here, self.subject.clone(), from).await?;
-                let next = watch.place();
-                self.tellers.spawn(tell(group, watch, teller, asked));
-                break next;
-            }
-            let question = Question::Follow {
-                from,
-                subject: self.subject.clone(),
-            };
-            match remote::ask(&self.handle, group, &question).await {
-                Ok((next, answers)) => {
-                    self.tellers.spawn(answers.tell(teller, asked));
+    fn add(
+        &mut self,
+        group: GroupId,
+        from: Option<LogIndex>,
+    ) -> Boxed<'_, Result<(), FollowError>> {
+        Box::pin(async move {
+            let (go_on, asked) = mpsc::channel(1);
+            let teller = self.teller.clone();
+            let mut backoff = Backoff::new(self.handle.node().config.leader_wait);
+            let next = loop {
+                if let Some(here) = self.handle.of_group(group) {
+                    let watch = begin_here(here, self.subject.clone(), from).await?;
+                    let next = watch.place();
+                    self.tellers.spawn(tell(group, watch, teller, asked));
                     break next;
                 }
-                // A new group may not have started yet, on this node or the remote one.
-                Err(FollowError::Away { .. }) if backoff.wait().await => {}
-                Err(error) => return Err(error),
-            }
-        };
-        let followed = Followed {
-            go_on,
-            next,
-            held: VecDeque::new(),
-            held_through: None,
-            waits_for: None,
-            is_to_come: None,
-        };
-        self.groups.insert(group, followed);
-        Ok(())
+                let question = Question::Follow {
+                    from,
+                    subject: self.subject.clone(),
+                };
+                match remote::ask(&self.handle, group, &question).await {
+                    Ok((next, answers)) => {
+                        self.tellers.spawn(answers.tell(teller, asked));
+                        break next;
+                    }
+                    // A new group may not have started yet, on this node or the remote one.
+                    Err(FollowError::Away { .. }) if backoff.wait().await => {}
+                    Err(error) => return Err(error),
+                }
+            };
+            let followed = Followed {
+                go_on,
+                next,
+                held: VecDeque::new(),
+                held_through: None,
+                waits_for: None,
+                is_to_come: None,
+            };
+            self.groups.insert(group, followed);
+            Ok(())
+        })
     }
 
     /// The next changes of one group. An empty batch reports progress up to its revision.

@@ -62,7 +62,7 @@ impl ReplicaHandle {
 
     /// Begins the restore in each group in turn. If any group has keys, none begins.
     async fn begin_restore(&self, id: u64, state: &[u8]) -> Result<Reply, ExecuteError> {
-        let keys = Box::pin(self.execute_widely(&Command::Count)).await?;
+        let keys = self.execute_widely(&Command::Count).await?;
         if matches!(keys, Reply::Integer(count) if count > 0) {
             return Ok(keys);
         }

@@ -1,4 +1,7 @@
 //! Drives [`shard_core::route`] on a node: finds each group's replica or members, and asks them.
+//!
+//! The larger futures are [`Boxed`]. Otherwise every write would carry their state, and every crate
+//! that awaits a write would compile the router again.
 
 use core::sync::atomic::Ordering;
 use std::collections::BTreeMap;
@@ -6,6 +9,7 @@ use std::sync::Arc;
 
 use engine::{EngineError, slot_of_cursor};
 use kv_core::{Batch, Command, Reply, ReplyError};
+use listen::Boxed;
 use shard_core::{Group, Order, Router, merge, route, safe_to_retry};
 use stdx::GroupId;
 use tokio::task::JoinSet;
@@ -74,7 +78,7 @@ impl ReplicaHandle {
     /// Waits until this node knows a configuration, which a new node may not.
     pub(super) async fn hear_of_shards(&self) -> Result<(), ExecuteError> {
         if !self.node().shards.has_configuration() {
-            Box::pin(self.certain_shards()).await?;
+            self.certain_shards().await?;
         }
         Ok(())
     }
@@ -93,43 +97,49 @@ impl ReplicaHandle {
     }
 
     /// Runs a batch in a sharded cluster.
-    pub(crate) async fn execute_anywhere(&self, batch: Batch, order: Order) -> Outcome {
-        self.hear_of_shards().await?;
-        if let Some(outcome) = self.execute_shared(&batch).await {
-            return outcome;
-        }
-        route(&Across(self), &batch, order).await
+    pub(crate) fn execute_anywhere(&self, batch: Batch, order: Order) -> Boxed<'_, Outcome> {
+        Box::pin(async move {
+            self.hear_of_shards().await?;
+            if let Some(outcome) = self.execute_shared(&batch).await {
+                return outcome;
+            }
+            route(&Across(self), &batch, order).await
+        })
     }
 
     /// Reroutes the commands that the home group refused because this node had not heard of the
     /// sharding yet, as far as that keeps the order.
-    pub(crate) async fn execute_moved(
-        &self,
-        batch: &Batch,
+    pub(crate) fn execute_moved<'a>(
+        &'a self,
+        batch: &'a Batch,
         mut replies: Vec<Reply>,
         order: Order,
-    ) -> Outcome {
-        let places = safe_to_retry(batch, &replies, order);
-        let commands: Vec<_> = batch.each().collect();
-        let mut again = Batch::new();
-        for nth in &places {
-            again.push_encoded(commands[*nth].1);
-        }
-        // After this, the node's configuration is at least as new as the refusing group's.
-        let outcome = match self.certain_shards().await {
-            Ok(_) => self.execute_anywhere(again, order).await,
-            Err(error) => Err(error),
-        };
-        let answers = match outcome {
-            Ok(answers) => answers,
-            Err(error) if places.len() == replies.len() => return Err(error),
-            Err(ExecuteError::Unknown) => vec![Reply::Error(ReplyError::Undecided); places.len()],
-            Err(error) => vec![Reply::Error(Across::refusal(&error)); places.len()],
-        };
-        for (nth, reply) in places.into_iter().zip(answers) {
-            replies[nth] = reply;
-        }
-        Ok(replies)
+    ) -> Boxed<'a, Outcome> {
+        Box::pin(async move {
+            let places = safe_to_retry(batch, &replies, order);
+            let commands: Vec<_> = batch.each().collect();
+            let mut again = Batch::new();
+            for nth in &places {
+                again.push_encoded(commands[*nth].1);
+            }
+            // After this, the node's configuration is at least as new as the refusing group's.
+            let outcome = match self.certain_shards().await {
+                Ok(_) => self.execute_anywhere(again, order).await,
+                Err(error) => Err(error),
+            };
+            let answers = match outcome {
+                Ok(answers) => answers,
+                Err(error) if places.len() == replies.len() => return Err(error),
+                Err(ExecuteError::Unknown) => {
+                    vec![Reply::Error(ReplyError::Undecided); places.len()]
+                }
+                Err(error) => vec![Reply::Error(Across::refusal(&error)); places.len()],
+            };
+            for (nth, reply) in places.into_iter().zip(answers) {
+                replies[nth] = reply;
+            }
+            Ok(replies)
+        })
     }
 
     /// Sends batches to several groups concurrently.
@@ -155,8 +165,7 @@ impl ReplicaHandle {
     pub(crate) async fn ask(&self, group: GroupId, mut batch: Batch) -> Outcome {
         match self.ask_near(group, &mut batch).await {
             Some(outcome) => outcome,
-            // Boxed like `answer` below: their state would be copied with every write's future.
-            None => Box::pin(self.ask_members(group, batch)).await,
+            None => self.ask_members(group, batch).await,
         }
     }
 
@@ -166,7 +175,7 @@ impl ReplicaHandle {
         let handle = self.near(group)?;
         let is_read_only = batch.is_read_only();
         let outcome = if is_read_only {
-            Box::pin(handle.answer(batch)).await
+            handle.answer(batch).await
         } else {
             handle.execute_in_place(batch).await
         };
@@ -193,81 +202,87 @@ impl ReplicaHandle {
     }
 
     /// Answers read-only commands from this group's replica.
-    pub(crate) async fn answer(&self, batch: &Batch) -> Outcome {
-        let failed = |error: EngineError| {
-            tracing::error!("could not read: {error}");
-            ExecuteError::NoLeader { leader: None }
-        };
-        let prepared = self.run_preparation(self.preparation(batch)).await;
-        let _prepared = prepared.map_err(failed)?;
-        let leased = self.try_read().and_then(|guard| {
-            let replies = guard.view().answer_batch(batch);
-            guard.confirm().then_some(replies)
-        });
-        let leased = leased.or_else(|| {
-            let guard = self.replica.published.read_lease.begin_read()?;
-            let view = self.view();
-            let is_settled = guard.settles_batch(batch, &view);
-            is_settled.then(|| view.answer_batch(batch))
-        });
-        let replies = if let Some(replies) = leased {
-            replies
-        } else {
-            self.read_barrier().await.map_err(execute_error)?;
-            self.view().answer_batch(batch)
-        };
-        let replies = replies.map_err(failed)?;
-        if !replies.is_finished() {
-            self.release_read_locks(batch);
-        }
-        let replies = self.finish(replies).await.map_err(failed)?;
-        if replies.len() < batch.len() {
-            // A batch ends at a command that does not decode, and so may have passed for reads.
-            tracing::error!("a request of this node cannot be decoded, and was not executed");
-            return Err(ExecuteError::NoLeader { leader: None });
-        }
-        Ok(replies)
+    pub(crate) fn answer<'a>(&'a self, batch: &'a Batch) -> Boxed<'a, Outcome> {
+        Box::pin(async move {
+            let failed = |error: EngineError| {
+                tracing::error!("could not read: {error}");
+                ExecuteError::NoLeader { leader: None }
+            };
+            let prepared = self.run_preparation(self.preparation(batch)).await;
+            let _prepared = prepared.map_err(failed)?;
+            let leased = self.try_read().and_then(|guard| {
+                let replies = guard.view().answer_batch(batch);
+                guard.confirm().then_some(replies)
+            });
+            let leased = leased.or_else(|| {
+                let guard = self.replica.published.read_lease.begin_read()?;
+                let view = self.view();
+                let is_settled = guard.settles_batch(batch, &view);
+                is_settled.then(|| view.answer_batch(batch))
+            });
+            let replies = if let Some(replies) = leased {
+                replies
+            } else {
+                self.read_barrier().await.map_err(execute_error)?;
+                self.view().answer_batch(batch)
+            };
+            let replies = replies.map_err(failed)?;
+            if !replies.is_finished() {
+                self.release_read_locks(batch);
+            }
+            let replies = self.finish(replies).await.map_err(failed)?;
+            if replies.len() < batch.len() {
+                // A batch ends at a command that does not decode, and so may have passed for reads.
+                tracing::error!("a request of this node cannot be decoded, and was not executed");
+                return Err(ExecuteError::NoLeader { leader: None });
+            }
+            Ok(replies)
+        })
     }
 
     /// Sends a batch to the members of a group that has no local replica.
-    async fn ask_members(&self, group: GroupId, mut batch: Batch) -> Outcome {
-        // A peer closes the connection if it cannot decode a request.
-        check_size(&batch)?;
-        let mut backoff = Backoff::new(self.node().config.leader_wait);
-        let (mut next, mut hint) = (0, self.leader_of(group));
-        loop {
-            if self.node().shutting_down.load(Ordering::Acquire) {
-                return Err(ExecuteError::ShuttingDown);
+    fn ask_members(&self, group: GroupId, mut batch: Batch) -> Boxed<'_, Outcome> {
+        Box::pin(async move {
+            // A peer closes the connection if it cannot decode a request.
+            check_size(&batch)?;
+            let mut backoff = Backoff::new(self.node().config.leader_wait);
+            let (mut next, mut hint) = (0, self.leader_of(group));
+            loop {
+                if self.node().shutting_down.load(Ordering::Acquire) {
+                    return Err(ExecuteError::ShuttingDown);
+                }
+                // The group may have just started on this node.
+                if let Some(outcome) = self.ask_near(group, &mut batch).await {
+                    return outcome;
+                }
+                let known = self.known_shards()?;
+                let group_of = known.configuration.groups.get(&group);
+                let own = self.node().identity.node;
+                let nodes = group_of.into_iter().flat_map(Group::hosts);
+                let nodes: Vec<_> = nodes.filter(|node| *node != own).collect();
+                let Some(node) = hint
+                    .take()
+                    .or_else(|| nodes.get(next % nodes.len().max(1)).copied())
+                else {
+                    return Err(ExecuteError::NoLeader { leader: None });
+                };
+                next += 1;
+                let given_up = sleep_until(Instant::now() + self.node().config.execute_timeout);
+                let asked = self.transport.forward(node, group, &batch, given_up);
+                match asked.await {
+                    Err(ExecuteError::NoLeader { leader }) => {
+                        hint = leader.filter(|it| *it != node);
+                    }
+                    Err(ExecuteError::ShuttingDown) => {}
+                    // The connection broke, but a read is safe to retry.
+                    Err(ExecuteError::Unknown) if batch.is_read_only() => {}
+                    outcome => return outcome,
+                }
+                if !backoff.wait().await {
+                    return Err(ExecuteError::NoLeader { leader: None });
+                }
             }
-            // The group may have just started on this node.
-            if let Some(outcome) = self.ask_near(group, &mut batch).await {
-                return outcome;
-            }
-            let known = self.known_shards()?;
-            let group_of = known.configuration.groups.get(&group);
-            let own = self.node().identity.node;
-            let nodes = group_of.into_iter().flat_map(Group::hosts);
-            let nodes: Vec<_> = nodes.filter(|node| *node != own).collect();
-            let Some(node) = hint
-                .take()
-                .or_else(|| nodes.get(next % nodes.len().max(1)).copied())
-            else {
-                return Err(ExecuteError::NoLeader { leader: None });
-            };
-            next += 1;
-            let given_up = sleep_until(Instant::now() + self.node().config.execute_timeout);
-            let asked = self.transport.forward(node, group, &batch, given_up);
-            match asked.await {
-                Err(ExecuteError::NoLeader { leader }) => hint = leader.filter(|it| *it != node),
-                Err(ExecuteError::ShuttingDown) => {}
-                // The connection broke, but a read is safe to retry.
-                Err(ExecuteError::Unknown) if batch.is_read_only() => {}
-                outcome => return outcome,
-            }
-            if !backoff.wait().await {
-                return Err(ExecuteError::NoLeader { leader: None });
-            }
-        }
+        })
     }
 
     /// Routes one command.
@@ -282,16 +297,17 @@ impl ReplicaHandle {
     }
 
     /// The current configuration, read linearizably.
-    pub(crate) async fn certain_shards(&self) -> Result<Arc<Known>, ExecuteError> {
-        let no_leader = ExecuteError::NoLeader { leader: None };
-        // Boxed, because it may send a request to group 0, which can recurse into this function.
-        let system = Box::pin(self.certain_records()).await;
-        let system = system.map_err(|_| no_leader)?;
-        let version = system.get(RECORD).map(|record| record.version);
-        let known = self.node().shards.known();
-        match known.filter(|known| Some(known.version) == version) {
-            Some(known) => Ok(known),
-            None => read(&system).map(Arc::new).ok_or(no_leader),
-        }
+    pub(crate) fn certain_shards(&self) -> Boxed<'_, Result<Arc<Known>, ExecuteError>> {
+        Box::pin(async move {
+            let no_leader = ExecuteError::NoLeader { leader: None };
+            let system = self.certain_records().await;
+            let system = system.map_err(|_| no_leader)?;
+            let version = system.get(RECORD).map(|record| record.version);
+            let known = self.node().shards.known();
+            match known.filter(|known| Some(known.version) == version) {
+                Some(known) => Ok(known),
+                None => read(&system).map(Arc::new).ok_or(no_leader),
+            }
+        })
     }
 }

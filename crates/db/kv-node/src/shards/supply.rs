@@ -20,6 +20,7 @@ use std::time::Instant;
 
 use bytes::{Buf, Bytes};
 use engine::{EngineError, Waiting};
+use listen::Boxed;
 use stdx::{GroupId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -219,47 +220,49 @@ pub enum SupplyError {
 impl ReplicaHandle {
     /// Snapshots of all groups at one instant, the home group's first. They contain every write
     /// acknowledged before, and each cross-shard transaction entirely or not at all.
-    pub(crate) async fn supplies(&self) -> Result<Vec<Supply>, SupplyError> {
-        let mut failure = SupplyError::Restless;
-        'attempts: for _ in 0..ATTEMPTS {
-            let id = [random().to_le_bytes(), random().to_le_bytes()].concat();
-            let barrier = Bytes::from(id);
-            let groups = with_data(&self.certain_shards().await?.configuration);
-            let mut preparing = JoinSet::new();
-            for (nth, group) in groups.iter().copied().enumerate() {
-                let (handle, barrier) = (self.clone(), barrier.clone());
-                preparing.spawn(async move { (nth, handle.prepare(group, &barrier).await) });
-            }
-            let mut prepared = preparing.join_all().await;
-            prepared.sort_by_key(|(nth, _)| *nth);
-            let supplies = prepared.into_iter().map(|(_, supply)| supply);
-            let mut supplies = supplies.collect::<Result<Vec<_>, _>>()?;
-            // From here on, a replica that leaves its group fails only this attempt.
-            for supply in &mut supplies {
-                if let Err(error) = supply.ready().await {
-                    failure = error;
-                    continue 'attempts;
+    pub(crate) fn supplies(&self) -> Boxed<'_, Result<Vec<Supply>, SupplyError>> {
+        Box::pin(async move {
+            let mut failure = SupplyError::Restless;
+            'attempts: for _ in 0..ATTEMPTS {
+                let id = [random().to_le_bytes(), random().to_le_bytes()].concat();
+                let barrier = Bytes::from(id);
+                let groups = with_data(&self.certain_shards().await?.configuration);
+                let mut preparing = JoinSet::new();
+                for (nth, group) in groups.iter().copied().enumerate() {
+                    let (handle, barrier) = (self.clone(), barrier.clone());
+                    preparing.spawn(async move { (nth, handle.prepare(group, &barrier).await) });
+                }
+                let mut prepared = preparing.join_all().await;
+                prepared.sort_by_key(|(nth, _)| *nth);
+                let supplies = prepared.into_iter().map(|(_, supply)| supply);
+                let mut supplies = supplies.collect::<Result<Vec<_>, _>>()?;
+                // From here on, a replica that leaves its group fails only this attempt.
+                for supply in &mut supplies {
+                    if let Err(error) = supply.ready().await {
+                        failure = error;
+                        continue 'attempts;
+                    }
+                }
+                // If it were cancelled with the request, writes would wait for the barrier's timeout.
+                let (handle, halted) = (self.clone(), groups.clone());
+                let held = tokio::spawn(async move { handle.run_barrier(&barrier, &halted).await });
+                if !held.await.unwrap_or(Err(ExecuteError::Unknown))? {
+                    continue;
+                }
+                for supply in &mut supplies {
+                    if let Err(error) = supply.begun().await {
+                        failure = error;
+                        continue 'attempts;
+                    }
+                }
+                // Slots may have moved to a group that joined during the checkpoints.
+                let needed = with_data(&self.certain_shards().await?.configuration);
+                if needed.iter().all(|group| groups.contains(group)) {
+                    return Ok(supplies);
                 }
             }
-            // If it were cancelled with the request, writes would wait for the barrier's timeout.
-            let (handle, halted) = (self.clone(), groups.clone());
-            let held = tokio::spawn(async move { handle.run_barrier(&barrier, &halted).await });
-            if !held.await.unwrap_or(Err(ExecuteError::Unknown))? {
-                continue;
-            }
-            for supply in &mut supplies {
-                if let Err(error) = supply.begun().await {
-                    failure = error;
-                    continue 'attempts;
-                }
-            }
-            // Slots may have moved to a group that joined during the checkpoints.
-            let needed = with_data(&self.certain_shards().await?.configuration);
-            if needed.iter().all(|group| groups.contains(group)) {
-                return Ok(supplies);
-            }
-        }
-        Err(failure)
+            Err(failure)
+        })
     }
 
     /// Finds a replica of a group that has written its checkpoint.
