@@ -7,6 +7,7 @@ use std::sync::Arc;
 use listen::{Reach, Speech, Tls};
 use market_proto::classic::v1 as pb;
 use pb::client_server::{Client as Service, ClientServer};
+use tonic::service::Routes;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status};
 
@@ -94,9 +95,8 @@ impl Ear {
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), tonic::transport::Error> {
         let arrivals = arrivals(self.listener, self.reach, self.tls, Speech::Http2);
-        Server::builder()
-            .add_service(ClientServer::new(Heard(Arc::new(on_item))))
-            .serve_with_incoming_shutdown(arrivals, shutdown)
-            .await
+        let routes = Routes::new(ClientServer::new(Heard(Arc::new(on_item))));
+        let serve = |stop| listen::grpc::serve(Server::builder(), &(), routes, arrivals, stop);
+        listen::serve_until(shutdown, serve).await
     }
 }

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tonic::service::InterceptorLayer;
+use tonic::service::Routes;
 use tonic::transport::Server as Grpc;
 use tracing::{debug, warn};
 
@@ -393,7 +394,7 @@ fn serve_web(
 async fn serve_grpc(
     arrivals: Arrivals,
     site: &Arc<Site>,
-    shutdown: impl Future<Output = ()>,
+    shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let described = || {
         tonic_reflection::server::Builder::configure()
@@ -405,19 +406,18 @@ async fn serve_grpc(
     let older_reflection = described().build_v1alpha()?;
     let (reporter, health) = tonic_health::server::health_reporter();
     reporter.set_serving::<MarketServer<Classic>>().await;
-    let served = Grpc::builder()
-        .layer(InterceptorLayer::new(CountCalls(Arc::clone(&site.traffic))))
+    let count = InterceptorLayer::new(CountCalls(Arc::clone(&site.traffic)));
+    let settings = Grpc::builder()
         .max_concurrent_streams(STREAMS_MAX)
-        .http2_keepalive_interval(Some(KEEPALIVE))
-        .add_service(OfficeServer::new(Office::new(Arc::clone(site))))
+        .http2_keepalive_interval(Some(KEEPALIVE));
+    let routes = Routes::new(OfficeServer::new(Office::new(Arc::clone(site))))
         .add_service(MarketServer::new(Classic {
             shop: Arc::clone(&site.shop),
         }))
         .add_service(health)
         .add_service(reflection)
-        .add_service(older_reflection)
-        .serve_with_incoming_shutdown(arrivals, shutdown);
-    Ok(served.await?)
+        .add_service(older_reflection);
+    Ok(listen::grpc::serve(settings, &count, routes, arrivals, shutdown).await?)
 }
 
 /// Watches the cluster and signals the notices that other servers write. Never returns.

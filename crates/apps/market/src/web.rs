@@ -25,18 +25,15 @@ mod visitor;
 
 use core::future::Future;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::connect_info::Connected;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use axum::serve::IncomingStream;
-use listen::{Arrivals, Stream};
+use listen::Arrivals;
 
 pub(crate) use self::account::check_password;
 use self::detached::{Detached, finish_posts};
@@ -67,38 +64,6 @@ pub(crate) struct Site {
 
 /// A handler's result.
 type Page = Result<Response, PageError>;
-
-/// A connection's peer address, and whether it is encrypted.
-#[derive(Clone, Copy, Debug)]
-struct Peer {
-    address: SocketAddr,
-    is_encrypted: bool,
-}
-
-/// Adapts the listener to `axum`.
-struct Incoming(Arrivals);
-
-impl axum::serve::Listener for Incoming {
-    type Io = Stream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Stream, SocketAddr) {
-        self.0.next().await
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.0.local_addr())
-    }
-}
-
-impl Connected<IncomingStream<'_, Incoming>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Incoming>) -> Self {
-        Self {
-            address: *stream.remote_addr(),
-            is_encrypted: stream.io().is_encrypted(),
-        }
-    }
-}
 
 /// The redirect that answers a form submission.
 fn see(page: &str) -> Response {
@@ -226,10 +191,7 @@ pub(crate) async fn serve(
         .layer(from_fn_with_state(detached.clone(), finish_posts))
         .layer(from_fn(guard))
         .layer(from_fn_with_state(traffic, count_response));
-    let service = router.into_make_service_with_connect_info::<Peer>();
-    axum::serve(Incoming(arrivals), service)
-        .with_graceful_shutdown(shutdown)
-        .await?;
+    listen::http::serve(router, arrivals, Box::pin(shutdown)).await?;
     detached.drain().await;
     Ok(())
 }

@@ -6,15 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::State;
-use axum::extract::connect_info::{ConnectInfo, Connected};
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::serve::IncomingStream;
 use futures_util::SinkExt as _;
-use listen::{Arrivals, Stream};
+use listen::Arrivals;
+use listen::http::Client;
 use mud_core::paint::spans;
 use mud_core::{SessionId, Shown};
 use serde_json::{Value, json};
@@ -42,32 +41,6 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 /// Limit on unsent data, including the pongs for a client that pings and does not read.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 const CONNECTIONS_MAX: usize = 10_000;
-
-/// Adapts the listener to `axum`.
-struct Incoming(Arrivals);
-
-impl axum::serve::Listener for Incoming {
-    type Io = Stream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Stream, SocketAddr) {
-        self.0.next().await
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.0.local_addr())
-    }
-}
-
-/// The peer address of a connection.
-#[derive(Clone, Copy, Debug)]
-struct Peer(SocketAddr);
-
-impl Connected<IncomingStream<'_, Incoming>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Incoming>) -> Self {
-        Self(*stream.remote_addr())
-    }
-}
 
 #[derive(Clone, Debug)]
 struct WebState {
@@ -97,10 +70,8 @@ pub(crate) async fn serve(
         .route("/", get(page))
         .route("/play", get(play))
         .with_state(state);
-    let service = router.into_make_service_with_connect_info::<Peer>();
-    let served = axum::serve(Incoming(arrivals), service)
-        .with_graceful_shutdown(async move { stopped(&mut stop).await });
-    if let Err(error) = served.await {
+    let shutdown = Box::pin(async move { stopped(&mut stop).await });
+    if let Err(error) = listen::http::serve(router, arrivals, shutdown).await {
         tracing::error!("the web listener failed: {error}");
     }
 }
@@ -119,14 +90,14 @@ async fn page() -> impl IntoResponse {
 
 async fn play(
     State(state): State<WebState>,
-    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    ConnectInfo(Client { origin, .. }): ConnectInfo<Client>,
     headers: HeaderMap,
     upgrade: WebSocketUpgrade,
 ) -> Response {
     let Ok(permit) = Arc::clone(&state.connections).try_acquire_owned() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "The game is full.\n").into_response();
     };
-    let peer = client_address(peer.ip(), &headers, &state.trusted_proxies);
+    let peer = client_address(origin.address.ip(), &headers, &state.trusted_proxies);
     upgrade
         .read_buffer_size(READ_BUFFER_BYTES)
         .max_write_buffer_size(UNSENT_BYTES_MAX)

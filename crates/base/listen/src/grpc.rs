@@ -1,4 +1,7 @@
 //! Adapters between these connections and `tonic`, for servers and clients.
+//!
+//! `tonic` compiles its whole HTTP/2 stack again for each type of connection or service, and in
+//! each crate. The functions here box both, so that the stack is compiled once.
 
 use core::convert::Infallible;
 use core::error::Error;
@@ -11,13 +14,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, ToSocketAddrs};
-use tonic::codegen::Service;
-use tonic::codegen::http::Uri;
+use tokio_stream::StreamExt as _;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response, Uri};
+use tonic::codegen::{Bytes, Service, StdError};
+use tonic::service::Routes;
 use tonic::transport::server::Connected;
-use tonic::transport::{self, Channel, Endpoint};
+use tonic::transport::{self, Channel, Endpoint, Server};
+use tower::util::{BoxCloneService, BoxService};
+use tower::{Layer, ServiceExt as _};
 
-use crate::{Arrivals, Identity, Stream, Tls};
+use crate::{Arrivals, Boxed, Identity, Stream, Tls};
 
 /// The client of a gRPC call, found among the request's extensions.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +51,28 @@ impl Connected for Stream {
     }
 }
 
+/// An accepted connection: a [`Stream`], or a wrapper of one.
+pub trait Io:
+    AsyncRead + AsyncWrite + Connected<ConnectInfo = Peer> + Send + Unpin + 'static
+{
+}
+
+impl<T> Io for T where
+    T: AsyncRead + AsyncWrite + Connected<ConnectInfo = Peer> + Send + Unpin + 'static
+{
+}
+
+/// An accepted connection of any type.
+pub type BoxedIo = Box<dyn Io>;
+
+impl Connected for BoxedIo {
+    type ConnectInfo = Peer;
+
+    fn connect_info(&self) -> Peer {
+        (**self).connect_info()
+    }
+}
+
 impl futures_core::Stream for Arrivals {
     type Item = Result<Stream, Infallible>;
 
@@ -49,6 +80,42 @@ impl futures_core::Stream for Arrivals {
         let (stream, _) = ready!(self.get_mut().poll_arrival(context));
         Poll::Ready(Some(Ok(stream)))
     }
+}
+
+/// Serves `routes` behind `layer` until `shutdown`, then finishes the calls in flight. Dropping the
+/// future closes the connections in the same way.
+pub fn serve<'a, S, B>(
+    settings: Server,
+    layer: &impl Layer<Routes, Service = S>,
+    routes: Routes,
+    incoming: impl futures_core::Stream<Item = Result<impl Io, Infallible>> + Send + 'a,
+    shutdown: impl Future<Output = ()> + Send + 'a,
+) -> Boxed<'a, Result<(), transport::Error>>
+where
+    S: Service<Request<Body>, Response = Response<B>, Error = Infallible, Future: Send>
+        + Clone
+        + Send
+        + 'static,
+    B: tonic::codegen::Body<Data = Bytes, Error: Into<StdError>> + Send + 'static,
+{
+    let service = layer.layer(routes.prepare());
+    let service = service.map_response(|response: Response<B>| response.map(Body::new));
+    let incoming = incoming.map(|Ok(io)| Ok::<BoxedIo, _>(Box::new(io)));
+    serve_boxed(
+        settings,
+        BoxCloneService::new(service),
+        Box::pin(incoming),
+        Box::pin(shutdown),
+    )
+}
+
+fn serve_boxed<'a>(
+    settings: Server,
+    service: BoxCloneService<Request<Body>, Response<Body>, Infallible>,
+    incoming: Pin<Box<dyn futures_core::Stream<Item = Result<BoxedIo, Infallible>> + Send + 'a>>,
+    shutdown: Boxed<'a, ()>,
+) -> Boxed<'a, Result<(), transport::Error>> {
+    Box::pin(settings.serve_with_incoming_shutdown(service, incoming, shutdown))
 }
 
 /// Opens TLS connections to one server, and picks up renewed certificates.
@@ -112,16 +179,30 @@ pub async fn connect<P: ToSocketAddrs + Clone + Send + Sync + 'static>(
     connector: Option<Connector<P>>,
 ) -> Result<Channel, transport::Error> {
     match connector {
-        Some(connector) => endpoint.connect_with_connector(connector).await,
-        None => endpoint.connect().await,
+        Some(connector) => connect_boxed(endpoint, BoxService::new(connector)).await,
+        None => connect_plaintext(endpoint).await,
     }
+}
+
+fn connect_boxed(
+    endpoint: &Endpoint,
+    connector: BoxService<Uri, TokioIo<Stream>, io::Error>,
+) -> Boxed<'_, Result<Channel, transport::Error>> {
+    Box::pin(endpoint.connect_with_connector(connector))
+}
+
+/// Connects to an endpoint without TLS.
+#[must_use]
+pub fn connect_plaintext(endpoint: &Endpoint) -> Boxed<'_, Result<Channel, transport::Error>> {
+    Box::pin(endpoint.connect())
 }
 
 /// A channel to the endpoint at `address` that connects on first use, with TLS if it is given.
 #[must_use]
 pub fn connect_lazy(endpoint: &Endpoint, address: &str, tls: Option<&Tls>) -> Channel {
     match tls {
-        Some(tls) => endpoint.connect_with_connector_lazy(Connector::new(tls.clone(), address)),
+        Some(tls) => endpoint
+            .connect_with_connector_lazy(BoxService::new(Connector::new(tls.clone(), address))),
         None => endpoint.connect_lazy(),
     }
 }

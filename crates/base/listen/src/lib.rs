@@ -26,6 +26,7 @@ mod entrance;
 mod error;
 pub mod grpc;
 mod handshakes;
+pub mod http;
 mod identity;
 mod listener;
 mod nodes;

@@ -14,6 +14,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::certificates::{Certificates, Files, Role, TlsError};
 use crate::nodes::{NodeNames, is_valid_for, server_name};
+use crate::serving::Boxed;
 use crate::{Stream, host_of};
 
 /// The interval at which the files are checked for changes. Copying them is not atomic, so an error
@@ -173,15 +174,25 @@ impl Tls {
     ///
     /// As [`connect`](Self::connect).
     pub async fn encrypt(&self, stream: TcpStream, address: &str) -> io::Result<Stream> {
-        let invalid = || io::Error::other(format!("{address} has no valid host name"));
-        let name = server_name(host_of(address)).ok_or_else(invalid)?;
-        let certificates = self.certificates();
-        let connector = TlsConnector::from(Arc::clone(&certificates.client));
-        let stream = connector.connect(name, stream).await.map_err(explain)?;
-        let chain = stream.get_ref().1.peer_certificates();
-        // The handshake has verified that this is the host that the caller chose.
-        let identity = chain.and_then(|chain| certificates.identify(chain, |_| true));
-        Ok(Stream::encrypted(stream.into(), identity))
+        self.handshake(stream, address).await
+    }
+
+    fn handshake<'a>(
+        &'a self,
+        stream: TcpStream,
+        address: &'a str,
+    ) -> Boxed<'a, io::Result<Stream>> {
+        Box::pin(async move {
+            let invalid = || io::Error::other(format!("{address} has no valid host name"));
+            let name = server_name(host_of(address)).ok_or_else(invalid)?;
+            let certificates = self.certificates();
+            let connector = TlsConnector::from(Arc::clone(&certificates.client));
+            let stream = connector.connect(name, stream).await.map_err(explain)?;
+            let chain = stream.get_ref().1.peer_certificates();
+            // The handshake has verified that this is the host that the caller chose.
+            let identity = chain.and_then(|chain| certificates.identify(chain, |_| true));
+            Ok(Stream::encrypted(stream.into(), identity))
+        })
     }
 
     /// Performs the server-side handshake.

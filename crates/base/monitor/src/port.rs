@@ -1,17 +1,15 @@
 //! The listener and its routes.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use axum::serve::IncomingStream;
-use listen::grpc::Peer;
+use listen::grpc::{BoxedIo, Peer};
+use listen::http::{Client, serve_wrapped};
 use listen::{Arrivals, Boxed, Entrance, HTTP_REFUSAL, Listener, Reach, Speech, Stream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
@@ -108,22 +106,25 @@ impl Port {
     where
         Io: AsyncRead + AsyncWrite + Identified<ConnectInfo = Peer> + Send + Unpin + 'static,
     {
-        // Other paths get 404 for any method, by which a gRPC client recognizes the wrong port.
-        let mut router = Router::new();
-        for path in ["/", "/healthz", "/readyz", "/metrics", "/console/{name}"] {
-            router = router.route(path, get(answer));
-        }
-        let router = router.with_state((service, self.entrance.reach));
-        let incoming = Incoming(Arrivals::new(self.listener, self.entrance), Box::new(wrap));
-        let routes = router.into_make_service_with_connect_info::<Client>();
-        let server = axum::serve(incoming, routes);
-        server.with_graceful_shutdown(shutdown).await
+        let reach = self.entrance.reach;
+        let arrivals = Arrivals::new(self.listener, self.entrance);
+        let wrap = move |stream| -> BoxedIo { Box::new(wrap(stream)) };
+        serve_wrapped(router(service, reach), arrivals, Box::new(wrap), shutdown).await
     }
+}
+
+fn router(service: Arc<dyn Service>, reach: Reach) -> Router {
+    // Other paths get 404 for any method, by which a gRPC client recognizes the wrong port.
+    let mut router = Router::new();
+    for path in ["/", "/healthz", "/readyz", "/metrics", "/console/{name}"] {
+        router = router.route(path, get(answer));
+    }
+    router.with_state((service, reach))
 }
 
 async fn answer(
     State((service, reach)): State<(Arc<dyn Service>, Reach)>,
-    ConnectInfo(Client(peer)): ConnectInfo<Client>,
+    ConnectInfo(Client { peer, .. }): ConnectInfo<Client>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Refusal> {
@@ -183,36 +184,4 @@ async fn metrics(service: &dyn Service) -> Result<String, Refusal> {
     text.head(name, "gauge", "1 for the version of this process.");
     text.sample(name, &label("version", env!("CARGO_PKG_VERSION")), 1);
     Ok(text.into_text())
-}
-
-/// Adapts the listener to `axum`.
-struct Incoming<Io>(Arrivals, Box<dyn Fn(Stream) -> Io + Send>);
-
-impl<Io> axum::serve::Listener for Incoming<Io>
-where
-    Io: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    type Io = Io;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Io, SocketAddr) {
-        let (stream, peer) = self.0.next().await;
-        (self.1(stream), peer)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.0.local_addr())
-    }
-}
-
-#[derive(Clone)]
-struct Client(Peer);
-
-impl<Io> Connected<IncomingStream<'_, Incoming<Io>>> for Client
-where
-    Io: AsyncRead + AsyncWrite + Identified<ConnectInfo = Peer> + Send + Unpin + 'static,
-{
-    fn connect_info(stream: IncomingStream<'_, Incoming<Io>>) -> Self {
-        Self(stream.io().connect_info())
-    }
 }

@@ -28,6 +28,7 @@ use launch::RequireCertificate;
 use mapreduce_data::Registry;
 use monitor::Port;
 use tokio::sync::{mpsc, watch};
+use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
@@ -108,13 +109,11 @@ pub(crate) async fn run_with_http(
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
     let server = InterceptedService::new(server, RequireCertificate::new(config.door.tls.as_ref()));
-    let server = tokio::spawn(
-        Server::builder()
-            .layer(config.door.clone())
-            .http2_keepalive_interval(Some(std::time::Duration::from_secs(5)))
-            .add_service(server)
-            .serve_with_incoming(arrivals),
-    );
+    let settings =
+        Server::builder().http2_keepalive_interval(Some(std::time::Duration::from_secs(5)));
+    let (routes, never) = (Routes::new(server), core::future::pending());
+    let server = listen::grpc::serve(settings, &config.door, routes, arrivals, never);
+    let server = tokio::spawn(server);
     let result = tokio::select! {
         result = serve(config, on_full_disk, local, &scratch, &leading) => result,
         () = stop => Ok(()),

@@ -28,6 +28,7 @@ use mapreduce_data::Registry;
 use monitor::Port;
 use stdx::Backoff;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
@@ -97,12 +98,9 @@ pub(crate) async fn run_with_http(
     let _serving = port.map(|port| port.spawn(Arc::new(pages)));
     let service = ShuffleServer::new(shuffle::Service::new(Arc::clone(&worker.outputs)));
     let service = InterceptedService::new(service, RequireCertificate::new(access.tls.as_ref()));
-    let server = tokio::spawn(
-        Server::builder()
-            .layer(access)
-            .add_service(service)
-            .serve_with_incoming(arrivals),
-    );
+    let (routes, never) = (Routes::new(service), core::future::pending());
+    let server = listen::grpc::serve(Server::builder(), &access, routes, arrivals, never);
+    let server = tokio::spawn(server);
     let result = tokio::select! {
         result = attend(&mut worker, leave) => Some(result),
         () = abort => None,

@@ -1,8 +1,8 @@
 //! Merges plaintext and TLS connections into one stream for the gRPC server.
 
+use core::convert::Infallible;
 use core::pin::Pin;
 use core::task::{Context, Poll};
-use std::io;
 
 use kv_node::visitors::{Connections, CountedStream, Door};
 use listen::Stream;
@@ -18,22 +18,22 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    fn receive(&self, stream: impl Into<Stream>) -> io::Result<CountedStream> {
-        Ok(self.connections.receive(Door::Grpc, stream.into()))
+    fn receive(&self, stream: impl Into<Stream>) -> CountedStream {
+        self.connections.receive(Door::Grpc, stream.into())
     }
 }
 
 impl tokio_stream::Stream for Incoming {
-    type Item = io::Result<CountedStream>;
+    type Item = Result<CountedStream, Infallible>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Poll::Ready(next) = self.plain.poll_recv(context) {
-            return Poll::Ready(next.map(|stream| self.receive(stream)));
+            return Poll::Ready(next.map(|stream| Ok(self.receive(stream))));
         }
         if let Some(others) = &mut self.others
             && let Poll::Ready(Some(stream)) = others.poll_recv(context)
         {
-            return Poll::Ready(Some(self.receive(stream)));
+            return Poll::Ready(Some(Ok(self.receive(stream))));
         }
         Poll::Pending
     }

@@ -45,6 +45,7 @@ use listen::Boxed;
 use thiserror::Error;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
+use tonic::service::Routes;
 use tonic::transport::Server;
 
 pub use fuzz::fuzz_requests;
@@ -156,13 +157,12 @@ fn serve_all(
         let shards = ShardsServer::new(shards_service::ShardsService {
             handle: handle.clone(),
         });
-        let server = Server::builder()
-            .layer(guard::Guard(handle.clone()))
+        let settings = Server::builder()
             .max_concurrent_streams(STREAMS_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .http2_keepalive_interval(Some(KEEPALIVE))
-            .add_service(kv)
+            .http2_keepalive_interval(Some(KEEPALIVE));
+        let routes = Routes::new(kv)
             .add_service(lock)
             .add_service(admin)
             .add_service(accounts)
@@ -171,8 +171,9 @@ fn serve_all(
             // These three need no authentication.
             .add_service(health.max_decoding_message_size(OPEN_BYTES_MAX))
             .add_service(reflection.max_decoding_message_size(OPEN_BYTES_MAX))
-            .add_service(older_reflection.max_decoding_message_size(OPEN_BYTES_MAX))
-            .serve_with_incoming_shutdown(incoming, shutdown);
+            .add_service(older_reflection.max_decoding_message_size(OPEN_BYTES_MAX));
+        let guard = guard::Guard(handle.clone());
+        let server = listen::grpc::serve(settings, &guard, routes, incoming, shutdown);
         tokio::select! {
             served = server => served.map_err(GrpcError::Serve),
             never = health::report(handle, reporter) => match never {},

@@ -159,8 +159,9 @@ impl Node {
     /// A node identified by `life`, which must differ between processes and between restarts.
     #[must_use]
     pub fn new(life: u64) -> Self {
-        let plaintext: Connect =
-            Arc::new(|endpoint, _| Box::pin(async move { endpoint.connect().await }));
+        let plaintext: Connect = Arc::new(|endpoint, _| {
+            Box::pin(async move { listen::grpc::connect_plaintext(&endpoint).await })
+        });
         Self::with_connect(life, plaintext)
     }
 

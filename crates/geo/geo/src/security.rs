@@ -105,8 +105,8 @@ pub(crate) fn connect(tls: Tls) -> Connect {
         let may_fall_back = tls.demand() == Demand::WherePossible;
         let connector = Connector::new(tls.clone(), address);
         Box::pin(async move {
-            match endpoint.connect_with_connector(connector).await {
-                Err(_) if may_fall_back => endpoint.connect().await,
+            match listen::grpc::connect(&endpoint, Some(connector)).await {
+                Err(_) if may_fall_back => listen::grpc::connect_plaintext(&endpoint).await,
                 Err(error) => {
                     warn_of_handshake(&endpoint.uri().to_string(), &error);
                     Err(error)

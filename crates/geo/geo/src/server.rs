@@ -274,11 +274,11 @@ impl Server {
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .http2_keepalive_interval(Some(Duration::from_secs(30)));
             let (listener, stopped) = (socket.listener()?, self.stopped());
-            let served: Boxed<'static, _> = if at == 0 {
+            let served = if at == 0 {
                 let arrivals = Arrivals::new(listener, security.entrance(Speech::Http2));
-                let mut grpc = grpc.layer(InterceptorLayer::new(RegionsOnly(security.clone())));
-                let router = grpc.add_service(self.node.service());
-                Box::pin(router.serve_with_incoming_shutdown(arrivals, stopped))
+                let guard = InterceptorLayer::new(RegionsOnly(security.clone()));
+                let routes = Routes::new(self.node.service());
+                listen::grpc::serve(grpc, &guard, routes, arrivals, stopped)
             } else {
                 let service = QueryService {
                     actor: self.queries[at - 1].clone(),
@@ -295,9 +295,8 @@ impl Server {
                     None => routes,
                 };
                 let arrivals = Arrivals::new(listener, security.client_entrance(Speech::Http2));
-                let mut grpc = grpc.layer(Authenticate(monitor.authenticator.clone()));
-                let router = grpc.add_routes(routes);
-                Box::pin(router.serve_with_incoming_shutdown(arrivals, stopped))
+                let guard = Authenticate(monitor.authenticator.clone());
+                listen::grpc::serve(grpc, &guard, routes, arrivals, stopped)
             };
             self.tasks.spawn(async move {
                 if let Err(error) = served.await {

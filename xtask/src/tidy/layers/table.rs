@@ -155,8 +155,8 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "listen",
         // `rustls-webpki` reads a certificate's identity, which rustls does not expose.
-        uses: "futures-core hyper-util parking_lot rustix rustls rustls-webpki socket2 stdx \
-            thiserror tokio tokio-rustls tonic tracing",
+        uses: "axum futures-core hyper-util parking_lot rustix rustls rustls-webpki socket2 stdx \
+            thiserror tokio tokio-rustls tokio-stream tonic tower tracing",
         tests_use: "rcgen tempfile",
     },
     Layer {
@@ -264,9 +264,9 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "actors",
         // Their messages between nodes are generated here: no other crate uses them.
-        uses: "bytes parking_lot prost protox stdx thiserror tokio tokio-stream tonic \
+        uses: "bytes listen parking_lot prost protox stdx thiserror tokio tokio-stream tonic \
             tonic-prost tonic-prost-build tracing",
-        tests_use: "listen",
+        tests_use: "",
     },
     Layer {
         name: "geo",

@@ -6,6 +6,7 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use kv::accounts::{PeopleError, Session};
+use listen::http::Client;
 use market_core::goods::withdraw;
 use market_core::mail::Contact;
 use market_core::sale::Todo;
@@ -17,7 +18,7 @@ use super::fields::{Asked, Fields, in_address};
 use super::frame::Frame;
 use super::page_error::{PageError, sentence};
 use super::visitor::{Member, keep, party_of, refresh_token, source};
-use super::{Page, Peer, Site, email, see};
+use super::{Page, Site, email, see};
 
 /// The minimum password length, which is the only strength requirement.
 pub(super) const PASSWORD_CHARS_MIN: usize = 8;
@@ -140,19 +141,19 @@ async fn enter(
 
 pub(super) async fn sign_in(
     State(site): State<Arc<Site>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    ConnectInfo(client): ConnectInfo<Client>,
     headers: HeaderMap,
     fields: Fields,
 ) -> Page {
     let people = &site.visitors.people;
-    let source = source(&headers, peer);
+    let source = source(&headers, client.origin);
     let session = people.sign_in_from(&source, fields.text("name"), fields.raw("password"));
     enter(&site, Way::SignIn, &fields, &headers, session.await).await
 }
 
 pub(super) async fn join(
     State(site): State<Arc<Site>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    ConnectInfo(client): ConnectInfo<Client>,
     headers: HeaderMap,
     fields: Fields,
 ) -> Page {
@@ -164,7 +165,7 @@ pub(super) async fn join(
         return Ok(response);
     }
     let people = &site.visitors.people;
-    let source = source(&headers, peer);
+    let source = source(&headers, client.origin);
     let session = match site.join(name, password, &[]).await {
         Ok(person) => {
             if fields.has("email") {
@@ -239,14 +240,14 @@ pub(super) async fn me(State(site): State<Arc<Site>>, member: Member) -> Page {
 /// Removes an account, and all of its data that no other party needs.
 pub(super) async fn leave(
     State(site): State<Arc<Site>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    ConnectInfo(client): ConnectInfo<Client>,
     member: Member,
     headers: HeaderMap,
     fields: Fields,
 ) -> Page {
     let people = &site.visitors.people;
     let name = &member.person.name;
-    let source = source(&headers, peer);
+    let source = source(&headers, client.origin);
     people
         .sign_in_from(&source, name, fields.raw("password"))
         .await?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::extract::{ConnectInfo, State};
 use axum::http::HeaderMap;
 use kv::accounts::{PASSWORD_BYTES_MAX, PeopleError};
+use listen::http::Client;
 use market_core::mail::{Contact, Mailbox, check_address, reset, set_address};
 use market_core::{Draft, Party, Refusal};
 use maud::{Markup, html};
@@ -19,7 +20,7 @@ use super::fields::{Asked, Fields, in_address};
 use super::frame::Frame;
 use super::page_error::PageError;
 use super::visitor::{Member, keep, party_of, source};
-use super::{Page, Peer, Site, see};
+use super::{Page, Site, see};
 use crate::counter::now;
 use crate::integrations::random_id;
 
@@ -50,14 +51,14 @@ pub(super) fn check(fields: &Fields) -> Result<(), Refusal> {
 /// Changes the address. It needs the password, because the address can reset the password.
 pub(super) async fn change(
     State(site): State<Arc<Site>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    ConnectInfo(client): ConnectInfo<Client>,
     member: Member,
     headers: HeaderMap,
     fields: Fields,
 ) -> Page {
     site.check_mail()?;
     check(&fields)?;
-    let (people, source) = (&site.visitors.people, source(&headers, peer));
+    let (people, source) = (&site.visitors.people, source(&headers, client.origin));
     let session = people.sign_in_from(&source, &member.person.name, fields.raw("password"));
     people.sign_out(&session.await?.refresh_token).await?;
     site.set_email(member.party, fields.text("email")).await?;

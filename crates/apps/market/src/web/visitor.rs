@@ -15,13 +15,14 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use kv::accounts::{People, PeopleError, Person, SESSION_LIFE, Session};
 use kv::store::{Store, StoreError};
+use listen::http::{Client, Origin};
 use market_core::member::join;
 use market_core::{Party, Refusal};
 use tokio::sync::Mutex;
 
 use super::fields::in_address;
 use super::page_error::PageError;
-use super::{Peer, Site, see};
+use super::{Site, see};
 
 /// The namespace of the market's accounts.
 const KIND: &str = "market";
@@ -298,7 +299,7 @@ pub(super) fn refresh_token(headers: &HeaderMap) -> Option<String> {
 /// Only a proxy on this machine is trusted, and only for the `X-Forwarded-For` entry that it added:
 /// the last entry of the last header line. nginx extends the client's line, and `HAProxy` adds a
 /// line of its own; everything before that comes from the client.
-pub(super) fn source(headers: &HeaderMap, peer: Peer) -> String {
+pub(super) fn source(headers: &HeaderMap, peer: Origin) -> String {
     let ip = peer.address.ip().to_canonical();
     let line = headers.get_all("x-forwarded-for").iter().next_back();
     let forwarded = line.filter(|_| ip.is_loopback()).and_then(|line| {
@@ -336,7 +337,7 @@ fn is_own(headers: &HeaderMap) -> bool {
 /// Middleware that authenticates every page request.
 pub(super) async fn admit(
     State(site): State<Arc<Site>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    ConnectInfo(client): ConnectInfo<Client>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -344,7 +345,7 @@ pub(super) async fn admit(
         let why = "this form was sent by another site, or through a proxy that doesn't pass on the header Host";
         return PageError::new(StatusCode::FORBIDDEN, why).into_response();
     }
-    if peer.is_encrypted {
+    if client.origin.is_encrypted {
         // Set the header as a TLS-terminating proxy would.
         let https = HeaderValue::from_static("https");
         request.headers_mut().insert(PROTOCOL, https);
@@ -420,7 +421,7 @@ mod tests {
                 let line = HeaderValue::from_bytes(line.as_bytes()).unwrap();
                 headers.append("x-forwarded-for", line);
             }
-            let peer = Peer {
+            let peer = Origin {
                 address: peer.parse().unwrap(),
                 is_encrypted: false,
             };

@@ -20,6 +20,7 @@ use listen::Tls;
 use mapreduce_data::storage::StorageError;
 use stdx::Prng;
 use tokio_stream::Stream;
+use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
@@ -86,12 +87,12 @@ pub async fn serve(
     let server = WorkerServer::new(service)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    tonic::transport::Server::builder()
-        .layer(listener)
+    let settings = tonic::transport::Server::builder()
         .initial_stream_window_size(super::WINDOW_BYTES)
-        .initial_connection_window_size(super::WINDOW_BYTES)
-        .add_service(InterceptedService::new(server, guard))
-        .serve_with_incoming_shutdown(arrivals, shutdown)
+        .initial_connection_window_size(super::WINDOW_BYTES);
+    let routes = Routes::new(InterceptedService::new(server, guard));
+    let serve = |stop| listen::grpc::serve(settings, &listener, routes, arrivals, stop);
+    listen::serve_until(shutdown, serve)
         .await
         .map_err(std::io::Error::other)
 }
