@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use cli_base::process::{self, DUPLICATE_WINDOW};
 
-use crate::compare::{Repair, Scope, compare, evictions, is_before_redis_7};
+use crate::compare::{Repair, Scope, compare, evictions_if_reachable, is_before_redis_7};
 use crate::convert::{Converter, Expiry};
 use crate::deadlines::{Holds, now_ms};
 use crate::dump::Dump;
 use crate::endpoint::{Endpoint, Security, Side};
 use crate::error::{Error, Result};
-use crate::keys::Keys;
 use crate::live::Stream;
 use crate::release::release;
 use crate::report::{Report, Stage, counted};
@@ -217,9 +216,12 @@ impl Import {
                 .await;
         }
         let has_hung_up = signals.has_hung_up;
+        let mut evicted = None;
         let cut_over = async {
             if followed.is_ok() {
                 report.say("cutting over");
+                // All evictions up to here still reach the target through the stream.
+                evicted = evictions_if_reachable(&source).await;
                 followed = stream.drain(&mut translator, &mut target).await;
             }
             stream.close(&mut target).await?;
@@ -239,24 +241,23 @@ impl Import {
         if args.no_compare {
             return Ok(());
         }
-        self.compare(&source, target, &translator, signals).await
+        self.compare((&source, evicted), target, &translator, signals)
+            .await
     }
 
     /// Compares the sides. If the replay may have been inexact, it first copies the keys that
     /// differ again; the second comparison then still notices writers that were not stopped.
     async fn compare(
         &self,
-        source: &Endpoint,
+        (source, evicted): (&Endpoint, Option<u64>),
         mut target: Target,
         translator: &Translator,
         signals: &mut Signals,
     ) -> Result {
         let (sides, report) = ((source, &self.target), &self.report);
         let has_fields = translator.holds.has_fields;
-        let stats = Keys::open(source, 0);
-        let state = async { Ok((is_before_redis_7(source).await?, evictions(&stats).await?)) };
-        let state = signals.interrupt(state).await;
-        let (is_old, evicted) = state.map_err(|it| it.with_hint(UNCOMPARED))?;
+        let is_old = signals.interrupt(is_before_redis_7(source)).await;
+        let is_old = is_old.map_err(|it| it.with_hint(UNCOMPARED))?;
         let scope = if is_old || translator.is_inexact || report.progress().refusals > 0 {
             Some(Scope::All)
         } else {
@@ -265,7 +266,7 @@ impl Import {
         let mut may_differ = true;
         if let Some(scope) = scope {
             target.expects_repair = false;
-            let repair = Repair::new(scope, target, source, evicted);
+            let repair = Repair::new(scope, target, source, evicted.unwrap_or(0));
             let repaired = signals.interrupt(async move {
                 compare(sides, has_fields, Some(&repair), report).await?;
                 repair.finish().await
@@ -276,13 +277,14 @@ impl Import {
             let compared = signals.interrupt(compare(sides, has_fields, None, report));
             compared.await.map_err(|it| it.with_hint(UNCOMPARED))?;
         }
-        let since = signals.interrupt(evictions(&stats)).await;
-        let since = since.map_err(|it| it.with_hint(UNCOMPARED))?;
-        if since > evicted {
-            let keys = counted(since - evicted, "key");
+        let now = evictions_if_reachable(source).await;
+        if let Some((now, before)) = now.zip(evicted)
+            && now > before
+        {
+            let keys = counted(now - before, "key");
             report.say(&format!(
-                "the source evicted {keys} during the comparison, because it is at its maxmemory; \
-                 the cluster keeps every evicted key"
+                "the source evicted {keys} during the cut-over; keys that it lacks stay in the \
+                 cluster, whether they were evicted or are stale"
             ));
         }
         let progress = *report.progress();

@@ -8,6 +8,7 @@ mod small;
 mod values;
 
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kv_core::database::DATABASES;
@@ -52,10 +53,19 @@ pub(crate) async fn is_before_redis_7(source: &Endpoint) -> Result<bool> {
 }
 
 /// The number of keys that the source has evicted since it started.
-pub(crate) async fn evictions(source: &Keys) -> Result<u64> {
+async fn evictions(source: &Keys) -> Result<u64> {
     let stats = source.call(Request::of("INFO stats")).await?;
     let count = info(&stats, "evicted_keys").and_then(|it| it.parse().ok());
     Ok(count.unwrap_or(0))
+}
+
+/// As [`evictions`], but an unreachable source neither fails nor holds up the cut-over.
+pub(crate) async fn evictions_if_reachable(source: &Endpoint) -> Option<u64> {
+    let source = Endpoint {
+        timeout: source.timeout.min(Duration::from_secs(2)),
+        ..source.clone()
+    };
+    evictions(&Keys::open(&source, 0)).await.ok()
 }
 
 /// Reports each key that differs, or hands it to `repair`.

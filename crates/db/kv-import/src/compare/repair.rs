@@ -37,7 +37,7 @@ pub(crate) struct Repair {
     /// Its lock also ensures that only one value is in memory at a time.
     target: Mutex<Target>,
     has_found_difference: AtomicBool,
-    /// The source's database 0, and its eviction count before the comparison.
+    /// The source's database 0, and its eviction count before the cut-over.
     source: Keys,
     evicted: u64,
 }

@@ -10,10 +10,13 @@ use resp::Value;
 use super::{Database, deadline_command, deadline_in};
 use crate::error::Result;
 use crate::keys::{BYTES_IN_FLIGHT_MAX, bytes_of};
-use crate::request::{Request, error_of, string, unsigned};
+use crate::request::{Request, error_of, items, string, unsigned};
 
 /// A key that takes more of the source's memory is read in pages.
 const SMALL_BYTES_MAX: u64 = 8 << 10;
+
+/// LZF encodes at most 264 bytes in 3.
+const COMPRESSION_MAX: u64 = 88;
 
 /// More than a small hash table has elements, so that no large one is overlooked.
 const SAMPLES: &str = "1024";
@@ -45,7 +48,13 @@ impl Database<'_> {
         for part in small.chunks(reads_max(bytes_max)) {
             let ours = self.target.replies(reads(part)).await?;
             // A compressed list is far larger than the memory that it takes at the source.
-            let count = reads_max(ours.iter().map(bytes_of).max().unwrap_or(1));
+            let expected = ours.iter().map(|reply| match reply {
+                Value::Bulk(_) | Value::Null => bytes_of(reply),
+                // The target lacks the collection, so its size is unknown.
+                _ if items(reply).is_empty() => SMALL_BYTES_MAX * COMPRESSION_MAX,
+                _ => bytes_of(reply),
+            });
+            let count = reads_max(expected.max().unwrap_or(1));
             for (part, ours) in part.chunks(count).zip(ours.chunks(count)) {
                 let theirs = self.source.replies(reads(part)).await?;
                 for ((key, _), (theirs, ours)) in part.iter().zip(theirs.iter().zip(ours)) {

@@ -1,6 +1,6 @@
 //! Compares the values of one key.
 //!
-//! The source's replies must stay within [`BYTES_IN_FLIGHT_MAX`], and it cannot tell their size in
+//! The source's replies must stay within [`BYTES_IN_FLIGHT_MAX`], but their size is unknown in
 //! advance. So a page is read from the target first, and that size is reserved at the source.
 
 use bytes::Bytes;
@@ -51,8 +51,11 @@ impl Pair<'_> {
             (_, b"none") => require(false, "the target lacks it"),
             (b"none", _) => require(false, "the source lacks it"),
             (b"string", b"string") => self.strings().await,
-            (b"list", b"list") => self.ranks("LRANGE", &[]).await,
-            (b"zset", b"zset") => self.ranks("ZRANGE", &["WITHSCORES".into()]).await,
+            (b"list", b"list") => self.ranks(["LLEN", "LRANGE"], &[]).await,
+            (b"zset", b"zset") => {
+                self.ranks(["ZCARD", "ZRANGE"], &["WITHSCORES".into()])
+                    .await
+            }
             (b"set", b"set") => self.members().await,
             (b"hash", b"hash") => {
                 self.same_size("HLEN").await?;
@@ -76,16 +79,21 @@ impl Pair<'_> {
         require(theirs == ours, "its value differs")
     }
 
-    async fn ranks(&self, name: &'static str, options: &[Bytes]) -> Checked {
+    async fn ranks(&self, [count, name]: [&'static str; 2], options: &[Bytes]) -> Checked {
+        let (theirs, ours) = self.both(self.on_key(count)).await?;
+        require(theirs == ours, "its elements differ")?;
         let score = |it: &Value| str::from_utf8(&string(it)).ok()?.parse::<f64>().ok();
         let width = 1 + options.len();
-        let mut start = 0;
+        let (mut start, mut length) = (0, self.page);
         loop {
-            let request = self
-                .on_key(name)
-                .number(start)
-                .number(start + self.page - 1);
-            let (theirs, ours) = self.both_pages(request.args(options)).await?;
+            let request = self.on_key(name).number(start).number(start + length - 1);
+            let (theirs, ours) = match self.both_pages(request.args(options)).await {
+                Err(Mismatch::TooLarge) if length > 1 => {
+                    length = length.div_ceil(16);
+                    continue;
+                }
+                pages => pages?,
+            };
             let (theirs, ours) = (items(&theirs), items(&ours));
             // Servers print the same score with different digits.
             let is_same = |(at, (a, b)): (usize, (&Value, &Value))| {
@@ -96,10 +104,11 @@ impl Pair<'_> {
                 are_same && theirs.len() == ours.len(),
                 "its elements differ",
             )?;
-            if theirs.len() < width * self.page {
+            if theirs.len() < width * length {
                 return Ok(());
             }
-            start += self.page;
+            start += length;
+            length = self.page.min(2 * length);
         }
     }
 
@@ -157,6 +166,8 @@ impl Pair<'_> {
 
     /// Times and delivery counts are left out: Redis does not replicate all changes to them.
     async fn streams(&self) -> Checked {
+        let (theirs, ours) = self.both(self.on_key("XLEN")).await?;
+        require(theirs == ours, "its entries differ")?;
         let entries = |start| self.on_key("XRANGE").arg(start).arg("+").arg("COUNT");
         self.ids(entries, "its entries differ").await?;
         let (theirs, ours) = self.both_pages(self.on_key("XINFO STREAM")).await?;
@@ -209,10 +220,19 @@ impl Pair<'_> {
     /// Reserves the size of the target's first page for a whole scan. The sides scan in different
     /// orders, so this is an estimate.
     async fn reserve_scan(&self, name: &'static str) -> Checked<Option<SemaphorePermit<'_>>> {
-        let request = self.on_key(name).arg("0").arg("COUNT").number(self.page);
-        let reply = call(self.target, request).await?;
-        let bytes = self.page_bytes(items(&reply).last().unwrap_or(&reply))?;
-        drop(reply);
+        let (_, elements) = self.scan(self.target, name, "0".into()).await?;
+        let budget = u64::from(BYTES_IN_FLIGHT_MAX);
+        let bytes = match elements
+            .into_iter()
+            .map(|it| bytes_of(&Value::Bulk(it)))
+            .sum()
+        {
+            // The target lacks the key, so its size is unknown.
+            0 => budget,
+            // The target may have cut this page short, which the source would not do.
+            bytes if bytes > budget && self.page > 1 => return Err(Mismatch::TooLarge),
+            bytes => bytes,
+        };
         Ok(self.source.reserve(bytes).await)
     }
 
@@ -222,7 +242,7 @@ impl Pair<'_> {
         Ok((call(self.source, request).await?, ours))
     }
 
-    /// The size of a page, unless it must be shorter. No page is smaller than its largest element.
+    /// Returns a page's size, or `TooLarge` if it exceeds the budget without its largest element.
     fn page_bytes(&self, page: &Value) -> Checked<u64> {
         let (bytes, largest) = (bytes_of(page), items(page).iter().map(bytes_of).max());
         let fits = bytes - largest.unwrap_or(0) <= u64::from(BYTES_IN_FLIGHT_MAX);
