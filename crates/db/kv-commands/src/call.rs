@@ -33,7 +33,7 @@ pub(crate) fn command<'a>(
     Ok(Command::Call(call))
 }
 
-/// Whether a key has a database's prefix, but is not what qualifying the rest gives. A call strips
+/// Returns true if a key has a database's prefix twice, or with the wrong hash tag. A call strips
 /// the prefix and adds it again, so it would be routed by one key and write another.
 #[must_use]
 pub fn has_malformed_key(op: &'static Op, request: &Request<'_>) -> bool {
@@ -57,7 +57,7 @@ fn seed(op: &'static Op, request: &Request<'_>) -> Result<u64, CommandError> {
     }
     if has_malformed_key(op, request) {
         return Err(CommandError::fixed(
-            "ERR the key starts with the reserved prefix of a database, but is malformed",
+            "ERR the key has the reserved prefix of a database, but not its hash tag",
         ));
     }
     Ok(match op.is_random {

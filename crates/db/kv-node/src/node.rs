@@ -106,7 +106,7 @@ impl Node {
         self.listen_address
     }
 
-    /// Takes the incoming gRPC connections, for `tonic`'s `serve_with_incoming`. It succeeds once,
+    /// Takes the incoming gRPC connections, for the node's gRPC server. It succeeds once,
     /// and an embedded node has no connections.
     pub const fn grpc_incoming(&mut self) -> Option<mpsc::Receiver<TcpStream>> {
         self.grpc.take()
