@@ -282,7 +282,7 @@ impl Import {
             && now > before
         {
             let keys = counted(now - before, "key");
-            report.say(&format!(
+            report.warn(&format!(
                 "the source evicted {keys} during the cut-over; keys that it lacks stay in the \
                  cluster, whether they were evicted or are stale"
             ));
