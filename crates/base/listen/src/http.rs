@@ -13,7 +13,7 @@ use crate::{Arrivals, Boxed, Stream};
 /// The client of a request. Handlers extract it with `ConnectInfo`.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// Where its connection comes from.
+    /// The source of its connection.
     pub origin: Origin,
     /// The same client as a gRPC service would see it, with its certificate's identity.
     pub peer: Peer,
