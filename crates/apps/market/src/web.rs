@@ -20,6 +20,7 @@ mod orders;
 mod page_error;
 mod pay;
 mod pictures;
+mod routing;
 mod stripe;
 mod visitor;
 
@@ -32,7 +33,6 @@ use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
 use listen::Arrivals;
 
 pub(crate) use self::account::check_password;
@@ -40,6 +40,7 @@ use self::detached::{Detached, finish_posts};
 use self::page_error::PageError;
 pub(crate) use self::pay::Payments;
 pub use self::pay::{Provider, demo::provider as demo_provider};
+use self::routing::{form, get, post};
 pub(crate) use self::visitor::{ADMIN, SELLER, Visitors, party_of};
 use crate::integrations::Services;
 use crate::monitoring::{Traffic, count_response};
@@ -78,43 +79,40 @@ fn routes() -> Router<Arc<Site>> {
         .route("/", get(goods::catalogue))
         .route("/items/{id}", get(goods::item))
         .route("/sellers", get(goods::seller))
-        .route("/cart", get(cart::show).post(cart::change))
+        .route("/cart", form(cart::show, cart::change))
         .route("/cart/agree", post(cart::accept))
         .route("/legal/{slug}", get(legal::show))
-        .route(
-            "/cart/review",
-            get(async || see("/cart")).post(cart::review),
-        )
+        .route("/cart/review", form(async || see("/cart"), cart::review))
         .route("/cart/order", post(cart::order))
         .route("/orders", get(orders::list))
         .route("/orders/{id}", get(orders::show))
         .route("/orders/{id}/cancel", post(orders::take_back))
         .route("/orders/{id}/stars", post(orders::give_stars))
         .route("/orders/{id}/pay", get(pay::go))
-        .route("/wishes", get(news::wishes).post(news::change))
+        .route("/wishes", form(news::wishes, news::change))
         .route("/news", get(news::list))
         .route("/news/live", get(news::live))
-        .route("/desk", get(desk::show).post(desk::open))
-        .route("/desk/new", get(desk::blank).post(desk::sell))
-        .route("/desk/items/{id}", get(desk::edit).post(desk::change))
+        .route("/desk", form(desk::show, desk::open))
+        .route("/desk/new", form(desk::blank, desk::sell))
+        .route("/desk/items/{id}", form(desk::edit, desk::change))
         .route("/desk/items/{id}/remove", post(desk::remove))
         .route("/desk/items/{id}/variants", post(desk::add_variant))
         .route("/desk/order", get(desk::order::show))
-        .route("/desk/orders", get(order_list::own).post(desk::order::act))
+        .route("/desk/orders", form(order_list::own, desk::order::act))
         .route(
             "/desk/shipping",
-            get(desk::rates::show).post(desk::rates::change),
+            form(desk::rates::show, desk::rates::change),
         )
         .route("/desk/coupons", post(desk::issue))
         .route("/desk/coupons/end", post(desk::end_coupon))
         .route("/desk/terms", post(desk::tell))
         .route("/books", get(books::show))
-        .route("/sign-in", get(account::ask_in).post(account::sign_in))
-        .route("/sign-up", get(account::ask_join).post(account::join))
+        .route("/sign-in", form(account::ask_in, account::sign_in))
+        .route("/sign-up", form(account::ask_join, account::join))
         .route("/sign-out", post(account::sign_out))
-        .route("/me", get(account::me).post(account::change))
+        .route("/me", form(account::me, account::change))
         .route("/me/remove", post(account::leave))
-        .route("/demo-pay", get(pay::demo::show).post(pay::demo::act))
+        .route("/demo-pay", form(pay::demo::show, pay::demo::act))
         .route("/payments/{provider}", post(pay::hear))
         .route("/payments/{provider}/refunds", get(pay::owed))
         .route("/payments/{provider}/refunded", post(pay::given_back))
@@ -128,13 +126,13 @@ fn integration_routes() -> Router<Arc<Site>> {
     Router::new()
         .route(
             "/desk/items/{id}/pictures",
-            get(pictures::manage).post(pictures::upload),
+            form(pictures::manage, pictures::upload),
         )
         .route("/desk/items/{id}/pictures/arrange", post(pictures::arrange))
         .route("/orders/{id}/paid", get(stripe::returned))
         .route("/me/email", post(email::change))
-        .route("/forgot", get(email::forgot_form).post(email::forgot))
-        .route("/reset", get(email::reset_form).post(email::reset))
+        .route("/forgot", form(email::forgot_form, email::forgot))
+        .route("/reset", form(email::reset_form, email::reset))
 }
 
 async fn nowhere() -> PageError {
@@ -144,7 +142,7 @@ async fn nowhere() -> PageError {
 /// The routes of static files.
 fn files() -> Router {
     let file = |kind: &'static str, text: &'static str| {
-        get(move || async move {
+        axum::routing::get(move || async move {
             let headers = [
                 (header::CONTENT_TYPE, kind),
                 (header::CACHE_CONTROL, "max-age=300"),

@@ -12,13 +12,13 @@ use axum::Router;
 use axum::extract::{DefaultBodyLimit, FromRequestParts};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 use market_core::limits::LEGAL_PAGE_BYTES_MAX;
 use market_core::settings::Settings;
 use market_core::{Draft, Refusal};
 use maud::{Markup, html};
 
 use super::page_error::PageError;
+use super::routing::{form, get};
 use super::visitor::{ADMIN, Member};
 use super::{Page, Site, frame, order_list, see};
 
@@ -35,18 +35,15 @@ const TABS: [(&str, &str); 7] = [
 pub(super) fn routes() -> Router<Arc<Site>> {
     // A form encodes a byte as up to three, and a line break as six.
     let legal_limit = DefaultBodyLimit::max(6 * LEGAL_PAGE_BYTES_MAX);
-    let legal = get(settings::page).post(settings::save_page);
+    let legal = form(settings::page, settings::save_page);
     Router::new()
         .route("/admin", get(async || see("/admin/orders")))
         .route("/admin/orders", get(order_list::all))
-        .route("/admin/users", get(users::list).post(users::act))
-        .route(
-            "/admin/categories",
-            get(categories::list).post(categories::act),
-        )
-        .route("/admin/coupons", get(coupons::list).post(coupons::act))
-        .route("/admin/queues", get(queues::show).post(queues::mark))
-        .route("/admin/settings", get(settings::show).post(settings::save))
+        .route("/admin/users", form(users::list, users::act))
+        .route("/admin/categories", form(categories::list, categories::act))
+        .route("/admin/coupons", form(coupons::list, coupons::act))
+        .route("/admin/queues", form(queues::show, queues::mark))
+        .route("/admin/settings", form(settings::show, settings::save))
         .route("/admin/legal/{slug}", legal.layer(legal_limit))
 }
 
