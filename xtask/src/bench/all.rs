@@ -7,7 +7,7 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::bench::report::{Row, STEAL_AT_START, number};
+use crate::bench::report::{Row, STEAL_AT_START, cpu_model, number};
 use crate::bench::summary::{self, Headline};
 use crate::bench::{
     Bench, BenchArgs, actors, cores, geo_store, kmeans, kv, lsp, mapreduce, market, miner, queues,
@@ -33,7 +33,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
     let path = sh::root().join("docs/benchmarks.md");
     let shown = || path.display().to_string();
     let read = || fs::read_to_string(&path).with_context(shown);
-    let mut headlines = summary::parse(&read()?).with_context(shown)?;
+    let mut headlines = summary::parse(&read()?, &cpu_model()).with_context(shown)?;
     headlines.retain(|it| it.bench != Bench::Kmeans || kmeans::is_for_this_cpu(&it.what));
     let benches = select(&headlines, &args.benches)?;
     let args = &BenchArgs {
@@ -213,7 +213,7 @@ mod tests {
         "| Benchmark | Measurement | Peer | Ratio |\n|-|\n| `kv` | SET | Redis | 2 |";
 
     fn failures(runs: &[(f64, Option<f64>)]) -> Vec<String> {
-        let (headlines, mut runs) = (summary::parse(DOCUMENT).unwrap(), runs.iter());
+        let (headlines, mut runs) = (summary::parse(DOCUMENT, "").unwrap(), runs.iter());
         let checks = check_all(headlines.iter(), true, |_| {
             let (ours, theirs) = runs.next().ok_or_else(|| anyhow!("no etcdctl"))?;
             Ok(vec![Row::at_least(
@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn every_committed_ratio_has_a_benchmark_and_a_row_in_its_section() {
         let document = fs::read_to_string(sh::root().join("docs/benchmarks.md")).unwrap();
-        let headlines = summary::parse(&document).unwrap();
+        let headlines = summary::parse(&document, &cpu_model()).unwrap();
         assert!(select(&headlines, &[]).unwrap().len() > 1);
         assert_eq!(select(&headlines, &[Bench::Kmeans]).unwrap().len(), 1);
         assert!(select(&headlines, &[Bench::Mud]).is_err());

@@ -274,14 +274,27 @@ pub(crate) fn circumstances() -> String {
         .split_whitespace()
         .nth(1)
         .and_then(|word| word.parse::<u64>().ok());
+    let cpu = cpu_model();
     let gigabytes = kib.unwrap_or(0) >> 20;
     let steal = STEAL_AT_START.get().and_then(|it| it.percent_since().ok());
     let steal = steal.map_or_else(String::new, |it| format!("CPU steal {it:.1} %; "));
     format!(
-        "Machine: {cores} cores, {gigabytes} GiB, shared with other work; \
+        "Machine: {cores} cores of {cpu}, {gigabytes} GiB, shared with other work; \
          commit {commit}, {date}; {steal}load average at the end {}.",
         load.join(" ")
     )
+}
+
+/// The CPU's model name, without trademarks.
+pub(crate) fn cpu_model() -> String {
+    let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let mut fields = info.lines().filter_map(|line| line.split_once(':'));
+    let model = fields.find(|(name, _)| name.trim() == "model name");
+    let model = model.map_or(std::env::consts::ARCH, |(_, model)| model.trim());
+    let noise = ["(R)", "(TM)", " Processor"];
+    noise
+        .iter()
+        .fold(model.to_owned(), |model, it| model.replace(it, ""))
 }
 
 /// The middle value.

@@ -1,12 +1,17 @@
 //! The summary table of docs/benchmarks.md: the committed headline ratios.
+//!
+//! Ratios depend on the CPU, so further columns may follow `Ratio`, each headed by a CPU model. On
+//! such a CPU its column applies, and `Ratio` only where that has no figure.
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum as _;
 
 use crate::bench::Bench;
 use crate::bench::report::Row;
 
 const HEADER: &str = "| Benchmark | Measurement | Peer | Ratio |";
+const RATIO_COLUMN: usize = 3;
+const NO_FIGURE: &str = "-";
 
 /// A row of the summary. Its names are those of a row that the benchmark measures.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,13 +23,18 @@ pub(super) struct Headline {
     pub(super) ratio: f64,
     /// The row as it stands in the document.
     line: String,
+    /// The column that applies to this CPU.
+    column: usize,
 }
 
 impl Headline {
-    fn parse(line: &str) -> Result<Self> {
-        let cells = line.trim().trim_matches('|').split('|').map(str::trim);
-        let cells: Result<[&str; 4], _> = cells.collect::<Vec<_>>().try_into();
-        let [bench, what, peer, ratio] = cells.map_err(|_| anyhow!("it needs four cells"))?;
+    fn parse(line: &str, column: usize) -> Result<Self> {
+        let cells = cells(line);
+        let (&[bench, what, peer, general, ..], Some(&own)) = (&cells[..], cells.get(column))
+        else {
+            bail!("it has too few cells");
+        };
+        let ratio = if own == NO_FIGURE { general } else { own };
         let ratio: f64 = ratio.parse().context("the ratio is not a number")?;
         ensure!(
             ratio > 0.0 && ratio.is_finite(),
@@ -36,39 +46,63 @@ impl Headline {
             peer: peer.to_owned(),
             ratio,
             line: line.to_owned(),
+            column,
         })
     }
 
     /// The document with another ratio in this row.
     pub(super) fn update(&self, document: &str, ratio: f64) -> String {
-        let row = self.line.trim_end().trim_end_matches('|');
-        let names = row.rsplit_once('|').map_or(row, |(names, _)| names);
-        document.replacen(&self.line, &format!("{names}| {ratio:.2} |"), 1)
+        let ratio = format!("{ratio:.2}");
+        let mut cells = cells(&self.line);
+        cells[self.column] = &ratio;
+        document.replacen(&self.line, &format!("| {} |", cells.join(" | ")), 1)
     }
 }
 
-/// Reads the summary of a document.
-pub(super) fn parse(document: &str) -> Result<Vec<Headline>> {
-    let table = document.lines().skip_while(|line| line.trim() != HEADER);
-    let rows = table.skip(2).take_while(|line| line.starts_with('|'));
-    let rows = rows.map(|line| Headline::parse(line).with_context(|| format!("the row {line}")));
+fn cells(line: &str) -> Vec<&str> {
+    line.trim()
+        .trim_matches('|')
+        .split('|')
+        .map(str::trim)
+        .collect()
+}
+
+/// Reads the summary of a document, with the ratios that apply to a CPU model.
+pub(super) fn parse(document: &str, cpu: &str) -> Result<Vec<Headline>> {
+    let mut table = document
+        .lines()
+        .skip_while(|line| !line.starts_with(HEADER));
+    let header = cells(table.next().unwrap_or(HEADER));
+    let column = header
+        .iter()
+        .position(|it| *it == cpu)
+        .unwrap_or(RATIO_COLUMN);
+    let rows = table.skip(1).take_while(|line| line.starts_with('|'));
+    let rows =
+        rows.map(|line| Headline::parse(line, column).with_context(|| format!("the row {line}")));
     let headlines = rows.collect::<Result<Vec<_>>>()?;
     ensure!(!headlines.is_empty(), "no table with the header {HEADER}");
     Ok(headlines)
 }
 
-/// The document with `rows` in place of the summary's rows of one benchmark.
+/// The document with `rows` in place of the summary's rows of one benchmark. A row that was there
+/// keeps its figures for single CPU models.
 pub(super) fn replace(document: &str, bench: Bench, rows: &[Row]) -> Result<String> {
-    let old = parse(document)?.into_iter().filter(|it| it.bench == bench);
-    let old: Vec<String> = old.map(|it| it.line).collect();
-    let name = old.first().and_then(|line| line.split('|').nth(1));
-    let name = name.with_context(|| format!("the summary has no ratio of {bench:?}"))?;
+    let mut old = parse(document, "")?;
+    old.retain(|it| it.bench == bench);
+    let first = old.first().map(|it| cells(&it.line));
+    let first = first.with_context(|| format!("the summary has no ratio of {bench:?}"))?;
     let line = |row: &Row| {
-        let (what, peer) = (&row.what, &row.peer_name);
+        let (name, what, peer) = (first[0], &row.what, &row.peer_name);
         let ratio = row.ratio.with_context(|| format!("no ratio: {what}"))?;
-        Ok(format!("|{name}| {what} | {peer} | {ratio:.2} |"))
+        if let Some(same) = old.iter().find(|it| it.what == *what && it.peer == *peer) {
+            return Ok(same.update(&same.line, ratio));
+        }
+        let models = format!(" {NO_FIGURE} |").repeat(first.len() - RATIO_COLUMN - 1);
+        Ok(format!("| {name} | {what} | {peer} | {ratio:.2} |{models}"))
     };
     let new = rows.iter().map(line).collect::<Result<Vec<_>>>()?;
+    let old: Vec<_> = old.iter().map(|it| it.line.as_str()).collect();
     let old = old.join("\n");
     ensure!(
         document.contains(&old),
@@ -88,7 +122,7 @@ mod tests {
     #[test]
     fn an_update_changes_only_the_ratio() {
         let before = document("| `geo-store` | puts, 3 nodes | etcd | 1.5 |");
-        let updated = parse(&before).unwrap()[0].update(&before, 12.345_6);
+        let updated = parse(&before, "Xeon").unwrap()[0].update(&before, 12.345_6);
         assert_eq!(
             updated,
             document("| `geo-store` | puts, 3 nodes | etcd | 12.35 |")
@@ -115,8 +149,43 @@ mod tests {
             "| `nothing` | a | b | 1 |",
             "| `kv` | a | b | 0 |",
         ] {
-            assert!(parse(&document(row)).unwrap_err().to_string().contains(row));
+            assert!(
+                parse(&document(row), "Xeon")
+                    .unwrap_err()
+                    .to_string()
+                    .contains(row)
+            );
         }
-        assert!(parse("no table").is_err());
+        assert!(parse("no table", "Xeon").is_err());
+    }
+
+    fn with_xeon(rows: &str) -> String {
+        document(rows).replace(HEADER, &format!("{HEADER} Xeon |"))
+    }
+
+    #[test]
+    fn a_cpu_with_its_own_column_reads_and_updates_only_that() {
+        let before = with_xeon("| `kv` | a | b | 1 | 2 |\n| `kv` | c | d | 3 | - |");
+        let [xeon, other] = ["Xeon", "EPYC"].map(|cpu| parse(&before, cpu).unwrap());
+        assert_eq!((xeon[0].ratio, xeon[1].ratio), (2.0, 3.0));
+        assert_eq!((other[0].ratio, other[1].ratio), (1.0, 3.0));
+        assert_eq!(
+            xeon[1].update(&before, 4.0),
+            before.replace("| - |", "| 4.00 |")
+        );
+        assert_eq!(
+            other[0].update(&before, 4.0),
+            before.replace("| 1 |", "| 4.00 |")
+        );
+        assert!(parse(&with_xeon("| `kv` | a | b | 1 |"), "Xeon").is_err());
+    }
+
+    #[test]
+    fn replaced_rows_keep_the_figures_of_single_cpus() {
+        let rows = ["a", "c"].map(|what| Row::at_least(what, (Some(3.0), Some(1.0)), "b", 1.0));
+        assert_eq!(
+            replace(&with_xeon("| `kv` | a | b | 1 | 2 |"), Bench::Kv, &rows).unwrap(),
+            with_xeon("| `kv` | a | b | 3.00 | 2 |\n| `kv` | c | b | 3.00 | - |")
+        );
     }
 }
