@@ -27,7 +27,7 @@ use crate::runner::report::Report;
 
 /// The maximum number of real-time tests per core. They mostly wait.
 const WAITING_PER_CORE: usize = 4;
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Arguments of `cargo xtask test`.
 #[derive(Args, Debug, Default)]

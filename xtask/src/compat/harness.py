@@ -150,7 +150,7 @@ class Run:
             "COMPAT_JOBS": str(self.jobs),
             "COMPAT_WORKER": str(worker),
             "COMPAT_EVENTS": str(self.directory / "events"),
-            "PYTHONDONTWRITEBYTECODE": "1",
+            "PYTHONPYCACHEPREFIX": sys.pycache_prefix or str(self.directory / "pycache"),
         }
         with open(self.directory / f"{role}-{worker}.log", "ab") as log:
             return subprocess.Popen(

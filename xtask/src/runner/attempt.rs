@@ -103,6 +103,9 @@ impl Attempt {
             .current_dir(&test.directory)
             .env("CARGO_MANIFEST_DIR", &test.directory)
             .env("TMPDIR", &directory)
+            // Without a bytecode cache, every Python process compiles all that it imports.
+            .env("PYTHONPYCACHEPREFIX", scratch.memory.join("pycache"))
+            .env_remove("PYTHONDONTWRITEBYTECODE")
             .process_group(group.0.id().try_into()?)
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)

@@ -1,5 +1,7 @@
 //! The body of a fuzz target, which the ordinary tests run too.
 
+use std::sync::LazyLock;
+
 use bytes::{Bytes, BytesMut};
 use kv_commands::{CommandTable, Handler, Lookup, Placement};
 use kv_core::Batch;
@@ -14,13 +16,13 @@ use super::limits;
 ///
 /// If a check fails, which the fuzzer reports.
 pub fn fuzz_commands(data: &[u8]) {
-    let table = CommandTable::new();
+    static TABLE: LazyLock<CommandTable> = LazyLock::new(CommandTable::new);
     let mut decoder = Decoder::new(limits::REQUEST);
     let mut rest = data;
     while let Ok(Some(request)) = decoder.decode(rest) {
         let consumed = request.consumed();
         if !request.is_empty()
-            && let Lookup::Known(command) = table.lookup(&request)
+            && let Lookup::Known(command) = TABLE.lookup(&request)
             && command.spec.accepts(request.len())
         {
             let mut batch = Batch::new();

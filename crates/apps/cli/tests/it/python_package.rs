@@ -67,7 +67,6 @@ fn passes_its_tests(module: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Comma
     let python = || {
         let mut command = Command::new(&interpreter);
         command
-            .arg("-B")
             .current_dir(work.path(""))
             .env_remove("KONTIKI_PROGRAM")
             .env("OMP_NUM_THREADS", "1");

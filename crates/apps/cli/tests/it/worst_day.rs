@@ -469,10 +469,16 @@ async fn a_damaged_node_keeps_serving_while_its_vote_is_needed() {
         String::from_utf8_lossy(&status.stdout).contains("under-replicated")
     };
     wait_until("the leader misses its peer", under_replicated);
-    damage_and_read(&cluster, leader).await;
-    wait_until("the damage is found", || {
-        log_of(directory.path(), leader).contains("the rest is still served")
-    });
+    // The client retries a damaged read until its deadline, so the test waits for the log instead.
+    let reading = async {
+        damage_and_read(&cluster, leader).await;
+        std::future::pending::<()>().await;
+    };
+    let is_found = async || log_of(directory.path(), leader).contains("the rest is still served");
+    tokio::select! {
+        () = reading => {}
+        () = testkit::clock::eventually(testkit::DEADLINE, "the damage is found", is_found) => {}
+    }
     assert!(!log_of(directory.path(), leader).contains("restarts to resync"));
     cluster.start_node(down);
     is_repaired(&cluster, leader, "restarts to resync").await;
