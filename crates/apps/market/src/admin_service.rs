@@ -233,7 +233,7 @@ async fn items(
     Ok(())
 }
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl Service for Office {
     type LedgerStream = Pin<Box<dyn Stream<Item = Result<pb::LedgerLine, Status>> + Send>>;
 

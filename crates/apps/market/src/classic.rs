@@ -126,7 +126,7 @@ impl Classic {
     }
 }
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl Market for Classic {
     async fn register_seller(
         &self,

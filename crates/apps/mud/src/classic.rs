@@ -55,7 +55,7 @@ impl Classic {
     }
 }
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl Service for Classic {
     type PlayStream = ReceiverStream<Result<PlayResponse, Status>>;
 

@@ -24,7 +24,7 @@ pub(super) struct AccountsService {
 
 type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl pb::accounts_server::Accounts for AccountsService {
     async fn set_user(&self, request: Request<pb::SetUserRequest>) -> Answer<pb::SetUserResponse> {
         let (metadata, _, body) = request.into_parts();

@@ -23,7 +23,7 @@ pub(super) struct AdminService {
 
 type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl pb::admin_server::Admin for AdminService {
     async fn status(&self, _request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
         allow(&self.handle, "info")?;

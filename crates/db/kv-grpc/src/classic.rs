@@ -22,7 +22,7 @@ enum Asked {
     Get { key: Bytes },
 }
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl pb::classic_server::Classic for ClassicService {
     async fn serve_client(
         &self,

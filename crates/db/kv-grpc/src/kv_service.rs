@@ -45,7 +45,7 @@ pub(super) struct KvService {
 
 type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl pb::kv_server::Kv for KvService {
     async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
         let (metadata, _, body) = request.into_parts();

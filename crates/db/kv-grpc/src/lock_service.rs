@@ -26,7 +26,7 @@ pub(super) struct LockService {
 
 type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl pb::lock_server::Lock for LockService {
     async fn acquire(&self, request: Request<pb::AcquireRequest>) -> Answer<pb::AcquireResponse> {
         let (metadata, _, body) = request.into_parts();

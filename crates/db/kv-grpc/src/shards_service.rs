@@ -24,7 +24,7 @@ pub(super) struct ShardsService {
 
 type Answer = Result<Response<pb::Configuration>, Status>;
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl pb::shards_server::Shards for ShardsService {
     async fn query(&self, request: Request<pb::QueryRequest>) -> Answer {
         let (metadata, _, body) = request.into_parts();

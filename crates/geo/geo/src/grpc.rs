@@ -195,7 +195,7 @@ fn behind(after: Bytes) -> Option<Bytes> {
     Some(after).filter(|after| !after.is_empty())
 }
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl Query for QueryService {
     type PipelineStream = ReceiverStream<Result<pb::PipelineResponse, Status>>;
     type BackupStream = ReceiverStream<Result<pb::BackupResponse, Status>>;

@@ -160,6 +160,11 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "rcgen tempfile",
     },
     Layer {
+        name: "grpc-macros",
+        uses: "quote syn",
+        tests_use: "",
+    },
+    Layer {
         name: "exposition",
         uses: "",
         tests_use: "",
@@ -236,8 +241,8 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-grpc",
-        uses: "accounts bytes engine http-body kv-core kv-node kv-proto listen prost raft \
-            rustix shard-core stdx thiserror tokio tokio-stream tonic tonic-health \
+        uses: "accounts bytes engine grpc-macros http-body kv-core kv-node kv-proto listen prost \
+            raft rustix shard-core stdx thiserror tokio tokio-stream tonic tonic-health \
             tonic-reflection tower-layer tracing",
         tests_use: "",
     },
@@ -270,17 +275,17 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "geo",
-        uses: "accounts actors base64 bytes files geo-core geo-redis kv-proto listen \
+        uses: "accounts actors base64 bytes files geo-core geo-redis grpc-macros kv-proto listen \
             monitor parking_lot passwords prost protox resp rustix serde_json stdx thiserror tokio \
             tokio-stream tonic tonic-prost tonic-prost-build tower-layer tracing wal",
         tests_use: "tempfile",
     },
     Layer {
         name: "mud",
-        uses: "accounts axum bytes files flate2 futures-util geo hex kv listen monitor mud-core \
-            parking_lot prost protox rustix serde serde_json sha2 socket2 stdx thiserror \
-            tokio tokio-stream tonic tonic-prost tonic-prost-build tracing \
-            unicode-segmentation unicode-width",
+        uses: "accounts axum bytes files flate2 futures-util geo grpc-macros hex kv listen monitor \
+            mud-core parking_lot prost protox rustix serde serde_json sha2 socket2 stdx thiserror \
+            tokio tokio-stream tonic tonic-prost tonic-prost-build tracing unicode-segmentation \
+            unicode-width",
         tests_use: "tempfile",
     },
     Layer {
@@ -327,9 +332,9 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "mapreduce",
         // The command line is in here, because a user's binary with jobs in Rust has it too.
-        uses: "bytes clap files indicatif kv launch listen mapreduce-core mapreduce-data \
-            monitor prost protox rustix serde serde_json stdx thiserror tokio tokio-stream tonic \
-            tonic-prost tonic-prost-build tracing tracing-subscriber",
+        uses: "bytes clap files grpc-macros indicatif kv launch listen mapreduce-core \
+            mapreduce-data monitor prost protox rustix serde serde_json stdx thiserror tokio \
+            tokio-stream tonic tonic-prost tonic-prost-build tracing tracing-subscriber",
         tests_use: "tempfile",
     },
     Layer {
@@ -340,10 +345,10 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "market",
         // Pages are written in `maud`, which escapes what users typed.
-        uses: "axum bytes engine hex hmac hyper-util image kv kv-proto lettre listen \
-            market-core market-proto maud monitor multer parking_lot reqwest ring rustls \
-            serde serde_json sha2 stdx thiserror tokio tokio-stream tonic tonic-health \
-            tonic-reflection tracing url",
+        uses: "axum bytes engine grpc-macros hex hmac hyper-util image kv kv-proto lettre listen \
+            market-core market-proto maud monitor multer parking_lot reqwest ring rustls serde \
+            serde_json sha2 stdx thiserror tokio tokio-stream tonic tonic-health tonic-reflection \
+            tracing url",
         tests_use: "rcgen tar tempfile zstd",
     },
     // The fuzz targets: every decoder of untrusted input.

@@ -96,7 +96,7 @@ fn status_of(error: &Error) -> Status {
     status
 }
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl Coordinator for Service {
     type WorkStream = ReceiverStream<Result<CoordinatorMessage, Status>>;
     type WatchStream = ReceiverStream<Result<StatusReply, Status>>;

@@ -26,7 +26,7 @@ impl Service {
     }
 }
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl Shuffle for Service {
     type FetchStream = ReceiverStream<Result<Chunk, Status>>;
 

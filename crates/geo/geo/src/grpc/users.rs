@@ -15,7 +15,7 @@ pub(crate) struct UserService(pub(crate) Authenticator);
 
 type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[grpc_macros::service]
 impl pb::accounts_server::Accounts for UserService {
     async fn set_user(&self, request: Request<pb::SetUserRequest>) -> Answer<pb::SetUserResponse> {
         let (caller, body) = (caller(&request)?, request.get_ref());
