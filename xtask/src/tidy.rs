@@ -19,6 +19,7 @@ mod layers;
 mod manifests;
 mod markdown;
 mod sources;
+mod targets;
 mod wording;
 
 pub(crate) use manifests::CORES;
@@ -196,6 +197,7 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     sources::check_module_docs,
     sources::check_ascii,
     sources::check_listeners,
+    targets::check,
     wording::check,
 ];
 
