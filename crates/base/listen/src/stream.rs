@@ -1,6 +1,5 @@
 //! A byte stream that is either plaintext or TLS.
 
-use core::fmt::Debug;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
@@ -8,7 +7,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 
-use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
@@ -20,23 +19,7 @@ use crate::quotas::ConnectionQuota;
 /// The timeout for sending TLS's `close_notify`.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A trait object, so that `rustls`'s I/O is compiled once instead of in every crate that reads.
-type Encrypted = Box<dyn TlsIo>;
-
-trait TlsIo: AsyncBufRead + AsyncWrite + Debug + Send + Sync + Unpin {
-    fn tls(&self) -> &TlsStream<TcpStream>;
-    fn socket_mut(&mut self) -> &mut TcpStream;
-}
-
-impl TlsIo for TlsStream<TcpStream> {
-    fn tls(&self) -> &Self {
-        self
-    }
-
-    fn socket_mut(&mut self) -> &mut TcpStream {
-        self.get_mut().0
-    }
-}
+type Encrypted = Box<TlsStream<TcpStream>>;
 
 /// A connection, with or without TLS. Writes may be buffered until it is flushed.
 #[derive(Debug)]
@@ -103,7 +86,7 @@ impl Stream {
     #[must_use]
     pub fn server_name(&self) -> Option<&str> {
         match &self.way {
-            Way::Encrypted(stream) => match stream.tls() {
+            Way::Encrypted(stream) => match &**stream {
                 TlsStream::Server(server) => server.get_ref().1.server_name(),
                 TlsStream::Client(_) => None,
             },
@@ -128,7 +111,7 @@ impl Stream {
     pub fn socket(&self) -> &TcpStream {
         match &self.way {
             Way::Plain(stream) => stream,
-            Way::Encrypted(stream) => stream.tls().get_ref().0,
+            Way::Encrypted(stream) => stream.get_ref().0,
         }
     }
 
@@ -141,7 +124,7 @@ impl Stream {
         let moved = TcpStream::from_std(self.socket().as_fd().try_clone_to_owned()?.into())?;
         match &mut self.way {
             Way::Plain(stream) => *stream = moved,
-            Way::Encrypted(stream) => *stream.socket_mut() = moved,
+            Way::Encrypted(stream) => *stream.get_mut().0 = moved,
         }
         Ok(())
     }
