@@ -93,7 +93,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// A fifth of the requests: to see that it works, not to compare. Of `all`: two rounds at
-    /// full size.
+    /// full size; a ratio that drops is measured again in `--rounds` rounds.
     #[arg(long)]
     quick: bool,
     /// Of `all`: only these benchmarks.
@@ -123,7 +123,7 @@ pub(crate) struct BenchArgs {
     shapes: Vec<String>,
     /// Set by `all`: the measurements that it needs.
     #[arg(skip)]
-    headlines: Vec<String>,
+    headlines: Vec<summary::Headline>,
     /// Of `lsp`: only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     part: Vec<lsp::Part>,

@@ -7,6 +7,10 @@ use anyhow::{Context as _, Result, ensure};
 use crate::bench::report::{Row, Table, median};
 use crate::bench::{BenchArgs, build_peer};
 
+const LOCAL: &str = "messages from one sender to one actor";
+const REMOTE: &str = "messages between two nodes, on loopback";
+const CHANNEL: &str = "a bare channel";
+
 /// What is measured, and how many messages that takes for about a second.
 const RUNTIMES: [(&str, u64); 5] = [
     ("kontiki", 20_000_000),
@@ -21,6 +25,15 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let mut results: [Vec<f64>; 5] = Default::default();
     for _ in 0..args.rounds {
         for ((runtime, messages), results) in RUNTIMES.iter().zip(&mut results) {
+            let is_needed = match *runtime {
+                "kontiki" => args.needs(LOCAL),
+                "kontiki-remote" => args.needs(REMOTE),
+                "tokio" => args.needs_peer(CHANNEL),
+                peer => args.needs_peer(peer),
+            };
+            if !is_needed {
+                continue;
+            }
             let messages = if args.quick { messages / 5 } else { *messages };
             let mut command = Command::new(&program);
             command.args(["--runtime", runtime, "--messages", &messages.to_string()]);
@@ -30,16 +43,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         }
     }
     let [ours, bare, kameo, ractor, remote] = results.map(median);
-    let local = "messages from one sender to one actor";
-    let mut first = Row::at_least(local, (ours, bare), "a bare channel", 0.5);
+    let mut first = Row::at_least(LOCAL, (ours, bare), CHANNEL, 0.5);
     ">= 10 M, and 0.5 x".clone_into(&mut first.aim);
     first.met = first.met.zip(ours).map(|(met, ours)| met && ours >= 1e7);
-    let mut far = Row::at_least(
-        "messages between two nodes, on loopback",
-        (remote, None),
-        "",
-        1.0,
-    );
+    let mut far = Row::at_least(REMOTE, (remote, None), "", 1.0);
     ">= 1 M".clone_into(&mut far.aim);
     far.met = remote.map(|remote| remote >= 1e6);
     Ok(Table {
@@ -52,8 +59,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             .to_owned(),
         rows: vec![
             first,
-            Row::at_least(local, (ours, kameo), "kameo", 1.0),
-            Row::at_least(local, (ours, ractor), "ractor", 1.0),
+            Row::at_least(LOCAL, (ours, kameo), "kameo", 1.0),
+            Row::at_least(LOCAL, (ours, ractor), "ractor", 1.0),
             far,
         ],
         command: format!("cargo xtask bench actors --rounds {}", args.rounds),

@@ -4,6 +4,7 @@
 //! machine. Inputs keep their full size, since ratios depend on it; `--quick` saves rounds.
 
 use std::fs;
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -21,6 +22,13 @@ const QUICK_ROUNDS: usize = 2;
 
 type Measure = fn(&BenchArgs) -> Result<Vec<Row>>;
 
+#[derive(Clone, Copy, Debug)]
+struct Rounds {
+    first: usize,
+    /// For ratios that dropped. One disturbed round moves the median of two, so this takes more.
+    confirmation: Option<usize>,
+}
+
 /// A committed ratio and what became of it.
 #[derive(Debug)]
 struct Check<'h> {
@@ -36,24 +44,28 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
     let mut headlines = summary::parse(&read()?, &cpu_model()).with_context(shown)?;
     headlines.retain(|it| it.bench != Bench::Kmeans || kmeans::is_for_this_cpu(&it.what));
     let benches = select(&headlines, &args.benches)?;
-    let args = &BenchArgs {
-        rounds: if args.quick {
-            QUICK_ROUNDS
+    let rounds = Rounds {
+        first: if args.quick {
+            QUICK_ROUNDS.min(args.rounds)
         } else {
             args.rounds
         },
-        quick: false,
-        ..args.clone()
+        confirmation: (!args.update).then_some(args.rounds),
     };
     let mut checks = Vec::new();
     for (bench, measure) in benches {
         let headlines = headlines.iter().filter(|it| it.bench == bench);
-        eprintln!("benchmark {bench:?}");
-        checks.extend(check_all(headlines, !args.update, |headlines| {
-            measure(&BenchArgs {
+        checks.extend(check_all(headlines, rounds, |headlines, rounds| {
+            eprintln!("benchmark {bench:?}, {rounds} rounds");
+            let started = Instant::now();
+            let rows = measure(&BenchArgs {
+                rounds,
+                quick: false,
                 headlines,
                 ..args.clone()
-            })
+            });
+            eprintln!("benchmark {bench:?} took {} s", started.elapsed().as_secs());
+            rows
         }));
     }
     println!("| Measurement | Kontiki | Peer | | Ratio | Committed | Change | |");
@@ -105,7 +117,7 @@ fn measure_of(bench: Bench) -> Option<Measure> {
         Bench::Mapreduce => mapreduce::headlines,
         Bench::Kmeans => kmeans::headlines,
         Bench::Lsp => lsp::headlines,
-        Bench::Miner => |_| miner::headlines(),
+        Bench::Miner => miner::headlines,
         Bench::GeoStore => geo_store::headlines,
         Bench::Actors => |args| Ok(actors::run(args)?.rows),
         Bench::Market => market::headlines,
@@ -121,22 +133,26 @@ fn measure_of(bench: Bench) -> Option<Measure> {
     })
 }
 
-/// Checks the ratios of one benchmark. With `confirms`, a drop counts only if it is seen twice.
+/// Checks the ratios of one benchmark. The result of a confirmation replaces the first one.
 fn check_all<'h>(
     headlines: impl Iterator<Item = &'h Headline> + Clone,
-    confirms: bool,
-    mut measure: impl FnMut(Vec<String>) -> Result<Vec<Row>>,
+    rounds: Rounds,
+    mut measure: impl FnMut(Vec<Headline>, usize) -> Result<Vec<Row>>,
 ) -> Vec<Check<'h>> {
-    let rows = measure(headlines.clone().map(|it| it.what.clone()).collect());
+    let rows = measure(headlines.clone().cloned().collect(), rounds.first);
     let mut checks: Vec<_> = headlines.map(|it| Check::new(it, &rows)).collect();
-    if confirms && checks.iter().any(Check::has_dropped) {
-        eprintln!("a ratio has dropped; measuring again");
+    if let Some(rounds) = rounds.confirmation
+        && checks.iter().any(Check::has_dropped)
+    {
         let dropped = checks.iter().filter(|it| it.has_dropped());
-        let rows = measure(dropped.map(|it| it.headline.what.clone()).collect());
+        for failure in dropped.clone().filter_map(Check::failure) {
+            eprintln!("{failure}; measuring again");
+        }
+        let rows = measure(dropped.map(|it| it.headline.clone()).collect(), rounds);
         let rows = rows.inspect_err(|error| eprintln!("warning: {error:#}"));
         for check in checks.iter_mut().filter(|it| it.has_dropped()) {
             let again = Check::new(check.headline, &rows);
-            if again.ratio() > check.ratio() {
+            if again.ratio().is_some() {
                 *check = again;
             }
         }
@@ -212,9 +228,14 @@ mod tests {
     const DOCUMENT: &str =
         "| Benchmark | Measurement | Peer | Ratio |\n|-|\n| `kv` | SET | Redis | 2 |";
 
+    const ROUNDS: Rounds = Rounds {
+        first: 2,
+        confirmation: Some(5),
+    };
+
     fn failures(runs: &[(f64, Option<f64>)]) -> Vec<String> {
         let (headlines, mut runs) = (summary::parse(DOCUMENT, "").unwrap(), runs.iter());
-        let checks = check_all(headlines.iter(), true, |_| {
+        let checks = check_all(headlines.iter(), ROUNDS, |_, _| {
             let (ours, theirs) = runs.next().ok_or_else(|| anyhow!("no etcdctl"))?;
             Ok(vec![Row::at_least(
                 "SET",
@@ -233,8 +254,20 @@ mod tests {
         assert!(failures(&[(171.0, peer)]).is_empty());
         assert!(failures(&[(100.0, peer), (200.0, peer)]).is_empty());
         let dropped = ["dropped: SET, against Redis: 1.69 x, was 2.00 x"];
-        assert_eq!(failures(&[(169.0, peer), (100.0, peer)]), dropped);
+        assert_eq!(failures(&[(169.9, peer), (169.0, peer)]), dropped);
         assert_eq!(failures(&[(169.0, peer)]), dropped);
+    }
+
+    #[test]
+    fn only_a_dropped_ratio_is_measured_again_and_in_more_rounds() {
+        let document = format!("{DOCUMENT}\n| `kv` | GET | Redis | 1 |");
+        let (headlines, mut runs) = (summary::parse(&document, "").unwrap(), Vec::new());
+        check_all(headlines.iter(), ROUNDS, |needed, rounds| {
+            runs.push((needed, rounds));
+            let row = |what| Row::at_least(what, (Some(1.0), Some(1.0)), "Redis", 1.0);
+            Ok(vec![row("SET"), row("GET")])
+        });
+        assert_eq!(runs, [(headlines.clone(), 2), (headlines[..1].to_vec(), 5)]);
     }
 
     #[test]

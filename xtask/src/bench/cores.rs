@@ -19,6 +19,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let proposals = if args.quick { "200000" } else { "1000000" };
     let mut rows = Vec::new();
     for (what, shape) in SHAPES {
+        let what = format!("proposals applied, {what}");
+        if !args.needs(&what) {
+            continue;
+        }
         let mut results: [Vec<f64>; 3] = [Vec::new(), Vec::new(), Vec::new()];
         for _ in 0..args.rounds {
             for (at, core) in ["kontiki", "raft-rs", "openraft"].into_iter().enumerate() {
@@ -41,7 +45,6 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         }
         let [ours, theirs @ ..] = results.map(median);
         for ((name, _, aim), peer) in PEERS.into_iter().zip(theirs) {
-            let what = format!("proposals applied, {what}");
             rows.push(Row::at_least(&what, (ours, peer), name, aim));
         }
     }

@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 
 use crate::bench::actors::measure;
-use crate::bench::process::Server;
+use crate::bench::process::{Server, wait_until};
 use crate::bench::report::{Row, Table, median};
 use crate::bench::{self, BenchArgs, build_peer};
 use crate::sh;
@@ -75,17 +75,22 @@ fn native(args: &BenchArgs, directory: &Path) -> Result<Table> {
 
 /// The rows of the summary: gRPC streams beside Redis, and the Redis frontend beside Valkey.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
-    let program = build_peer("geo-bench")?;
     let directory = bench::directory()?.join("geo-store");
     fs::create_dir_all(&directory)?;
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    for _ in 0..args.rounds {
-        ours.push(streams(&program, &directory, "8")?);
-        theirs.push(redis(&directory, args.quick)?);
+    let mut rows = Vec::new();
+    if args.needs(STREAMS) {
+        let program = build_peer("geo-bench")?;
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for _ in 0..args.rounds {
+            ours.push(streams(&program, &directory, "8")?);
+            theirs.push(redis(&directory, args.quick)?);
+        }
+        let pair = (median(ours), median(theirs));
+        rows.push(Row::at_least(STREAMS, pair, "Redis", 1.0));
     }
-    let pair = (median(ours), median(theirs));
-    let mut rows = scale::headlines(args, &directory)?;
-    rows.push(Row::at_least(STREAMS, pair, "Redis", 1.0));
+    if args.needs_peer("Valkey") {
+        rows.extend(scale::headlines(args, &directory)?);
+    }
     Ok(rows)
 }
 
@@ -237,9 +242,9 @@ fn redis(directory: &Path, quick: bool) -> Result<f64> {
         "no",
     ]);
     let _server = Server::start(&mut command, &directory.join("redis.log"))?;
-    while !sh::have("redis-cli", &["-p", REDIS_PORT, "ping"]) {
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+    wait_until("Redis", || {
+        Ok(sh::have("redis-cli", &["-p", REDIS_PORT, "ping"]))
+    })?;
     let count = if quick { "1000000" } else { "5000000" };
     let output = Command::new("redis-benchmark")
         .args([

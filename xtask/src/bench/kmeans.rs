@@ -140,7 +140,7 @@ struct Bench {
     place: PathBuf,
 }
 
-/// The rows of the summary: iterations on the shapes with 32 dimensions.
+/// The rows of the summary.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let (bench, mut rows) = (Bench::new()?, Vec::new());
     ensure!(
@@ -148,7 +148,7 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
         "peers are missing: numpy, scikit-learn and faiss-cpu could not be installed from PyPI"
     );
     for (at, shape) in SHAPES.iter().enumerate() {
-        if shape.dimension == 32 {
+        if args.needs(shape.name) {
             bench.shape(at, shape, args, &mut rows)?;
         }
     }

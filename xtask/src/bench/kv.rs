@@ -36,25 +36,16 @@ const GRPC_CONNECTIONS: u32 = 4;
 /// The duration of one load, unless `--seconds` says otherwise.
 const SECONDS: u64 = 3;
 
-/// The loads on Kontiki whose ratios are in the summary.
-const HEADLINES: [(System, Load); 5] = [
-    (
-        System::Kontiki3,
-        Load::Resp(Test::SetPipelined, Route::Leader),
-    ),
-    (
-        System::Sharded,
-        Load::Resp(Test::SetPipelined, Route::Leader),
-    ),
-    (
-        System::Kontiki1,
-        Load::Resp(Test::SetPipelined, Route::Leader),
-    ),
-    (
-        System::Kontiki3,
-        Load::Resp(Test::GetPipelined, Route::Leader),
-    ),
-    (System::Kontiki3, Load::GrpcPut),
+const SET: Load = Load::Resp(Test::SetPipelined, Route::Leader);
+const GET: Load = Load::Resp(Test::GetPipelined, Route::Leader);
+
+/// The loads on Kontiki whose ratios are in the summary, by the start of their names there.
+const HEADLINES: [(&str, (System, Load)); 5] = [
+    ("SET, pipeline 16, at the leader", (System::Kontiki3, SET)),
+    ("SET, pipeline 16, three groups", (System::Sharded, SET)),
+    ("SET, pipeline 16, 1 node", (System::Kontiki1, SET)),
+    ("GET, pipeline 16, at the leader", (System::Kontiki3, GET)),
+    ("gRPC put", (System::Kontiki3, Load::GrpcPut)),
 ];
 
 /// What is measured on a system.
@@ -129,7 +120,8 @@ impl Results {
     /// The rows of [`HEADLINES`].
     fn headlines(&self, args: &BenchArgs) -> Vec<Row> {
         let samples = self.samples.clone().into_iter();
-        let samples = samples.filter(|(key, _)| !key.0.is_kontiki() || HEADLINES.contains(key));
+        let samples = samples
+            .filter(|(key, _)| !key.0.is_kontiki() || HEADLINES.iter().any(|it| it.1 == *key));
         let results = Self {
             samples: samples.collect(),
             ..Self::default()
@@ -243,20 +235,31 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let mut results = Results::default();
     for _ in 0..args.rounds {
         for &system in &systems {
+            let loads = headline_loads(args, system);
+            if loads.is_empty() {
+                continue;
+            }
             eprintln!("{}", system.name());
-            let is_headline = |load: &Load| match system {
-                System::Valkey | System::Etcd3 => HEADLINES.iter().any(|it| it.1 == *load),
-                _ => HEADLINES.contains(&(system, *load)),
-            };
             let running = programs.start(system).context(system.name())?;
             fill(&programs, &running)?;
-            for load in Load::of(system).into_iter().filter(is_headline) {
+            for load in loads {
                 let samples = results.samples.entry((system, load)).or_default();
                 samples.push(measure(&tools, &running, load, args)?);
             }
         }
     }
     Ok(results.headlines(args))
+}
+
+/// The loads of a system that the needed rows of the summary compare.
+fn headline_loads(args: &BenchArgs, system: System) -> Vec<Load> {
+    let mut loads = Load::of(system);
+    loads.retain(|load| {
+        HEADLINES.iter().any(|(name, (kontiki, compared))| {
+            args.needs(name) && compared == load && (system == *kontiki || !system.is_kontiki())
+        })
+    });
+    loads
 }
 
 /// Starts a system, runs every load on it, kills it.

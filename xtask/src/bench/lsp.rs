@@ -97,7 +97,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             match part {
                 Part::Goodput => tools.goodput(&mut samples),
                 Part::Latency => tools.latency(&mut samples),
-                Part::Loopback => tools.loopback(&mut samples),
+                Part::Loopback => tools.loopback(&["lsp2", "lsp1", "quinn-bbr"], &mut samples),
                 Part::Idle => {
                     let _said = or_say("idle", tools.idle(&mut samples));
                 }
@@ -116,7 +116,7 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
         quick: args.quick,
     };
     let mut samples = Samples::new();
-    (0..args.rounds).for_each(|_| tools.loopback(&mut samples));
+    (0..args.rounds).for_each(|_| tools.loopback(&["lsp2", "quinn-bbr"], &mut samples));
     Ok(table(&samples).rows)
 }
 
@@ -160,9 +160,9 @@ impl Tools {
         }
     }
 
-    fn loopback(&self, samples: &mut Samples) {
+    fn loopback(&self, transports: &[&str], samples: &mut Samples) {
         let seconds = self.seconds(5);
-        for transport in ["lsp2", "lsp1", "quinn-bbr"] {
+        for transport in transports {
             let words = ["--message=64".to_owned()];
             let name = format!("small/{transport}");
             let report = self.flow(&[], &[], "127.0.0.1", transport, seconds, &words, &[]);

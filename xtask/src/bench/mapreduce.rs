@@ -55,25 +55,22 @@ pub(crate) struct Bench<'a> {
     pub(crate) dir: PathBuf,
     /// Runs jobs.
     pub(crate) kontiki: kontiki::Runner,
-    /// The peers that are left out.
-    excluded: &'static [&'static str],
 }
 
 impl<'a> Bench<'a> {
-    fn new(args: &'a BenchArgs, excluded: &'static [&'static str]) -> Result<Self> {
+    fn new(args: &'a BenchArgs) -> Result<Self> {
         let dir = directory()?.join("mapreduce");
         fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
         Ok(Self {
             args,
             dir,
             kontiki: kontiki::build()?,
-            excluded,
         })
     }
 
     /// A Python with a peer's package, unless the peer is left out or cannot be installed.
     fn python_for(&self, peer: &str, package: &str) -> Result<Option<PathBuf>> {
-        if self.excluded.contains(&peer) {
+        if !self.args.needs_peer(peer) {
             return Ok(None);
         }
         python::with(&[(package, package)])
@@ -82,12 +79,6 @@ impl<'a> Bench<'a> {
     /// Whether a part was asked for.
     fn wants(&self, part: Part) -> bool {
         self.args.parts.is_empty() || self.args.parts.contains(&part)
-    }
-
-    /// Whether a measurement whose name begins like this is needed.
-    fn needs(&self, name: &str) -> bool {
-        let headlines = &self.args.headlines;
-        headlines.is_empty() || headlines.iter().any(|it| it.starts_with(name))
     }
 
     /// A place for one run's output, a file or a directory, where nothing is.
@@ -173,20 +164,20 @@ const SECTIONS: [Section; 6] = [
 
 /// The rows of the summary.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
-    let bench = Bench::new(args, &["Polars", "Spark"])?;
+    let bench = Bench::new(args)?;
     let parts: [(&str, Measure); 4] = [
         ("word count", words::rows),
         ("total-order sort", sort::rows),
         ("groupby", tables::groupby_rows),
         ("join", tables::join_rows),
     ];
-    let needed = parts.iter().filter(|(name, _)| bench.needs(name));
+    let needed = parts.iter().filter(|(name, _)| args.needs(name));
     let rows: Result<Vec<Vec<Row>>> = needed.map(|(_, rows)| rows(&bench)).collect();
     Ok(rows?.concat())
 }
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
-    let bench = Bench::new(args, &[])?;
+    let bench = Bench::new(args)?;
     let how = match &bench.kontiki {
         kontiki::Runner::Processes(_) => "Kontiki runs a coordinator and two workers.",
         kontiki::Runner::Threads(_) => "Kontiki runs on two threads of one process.",

@@ -62,9 +62,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     })
 }
 
-/// The rows of the summary: the kernels, for which the example runs its own rounds.
-pub(crate) fn headlines() -> Result<Vec<Row>> {
-    kernel_rows(&lines("miner-kernels", "speeds", &["500"])?)
+/// The rows of the summary: the kernels, for which the example takes 250 ms per round.
+pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
+    let milliseconds = (250 * args.rounds).to_string();
+    kernel_rows(&lines("miner-kernels", "speeds", &[&milliseconds])?)
 }
 
 /// The JSON that an example prints.

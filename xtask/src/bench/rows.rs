@@ -99,6 +99,16 @@ impl BenchArgs {
         format!("{once} --rounds {}{seconds}", self.rounds)
     }
 
+    /// Whether a measurement whose name starts like this is needed. Only `all` leaves any out.
+    pub(super) fn needs(&self, name: &str) -> bool {
+        self.headlines.is_empty() || self.headlines.iter().any(|it| it.what.starts_with(name))
+    }
+
+    /// Whether a comparison with this peer is needed. Only `all` leaves any out.
+    pub(super) fn needs_peer(&self, peer: &str) -> bool {
+        self.headlines.is_empty() || self.headlines.iter().any(|it| it.peer == peer)
+    }
+
     /// The duration of one load: `--seconds`, or else `usual`, or a fifth of it with `--quick`.
     pub(super) fn seconds_or(&self, usual: u64) -> u64 {
         let usual = if self.quick { usual.div_ceil(5) } else { usual };
@@ -125,6 +135,18 @@ mod tests {
 
     fn parse(line: &str) -> BenchArgs {
         Line::parse_from(line.split(' ').skip(2)).args
+    }
+
+    #[test]
+    fn headlines_restrict_a_benchmark_to_their_measurements_and_peers() {
+        let mut args = parse("cargo xtask bench mapreduce");
+        assert!(args.needs("groupby") && args.needs_peer("Spark"));
+        let summary = "| Benchmark | Measurement | Peer | Ratio |\n|-|\n\
+                       | `mapreduce` | join, CSV | DuckDB | 2 |";
+        args.headlines = crate::bench::summary::parse(summary, "").unwrap();
+        assert!(args.needs("join") && args.needs("join, CSV") && args.needs_peer("DuckDB"));
+        assert!(!args.needs("groupby") && !args.needs("join, Parquet"));
+        assert!(!args.needs_peer("Spark"));
     }
 
     #[test]

@@ -247,7 +247,8 @@ mod tests {
             assert!(Load::of(case.system).contains(&case.load), "{case:?}");
             assert!(Load::of(Valkey).contains(&case.peer_load()), "{case:?}");
         }
-        for (system, load) in HEADLINES.into_iter().filter(|it| it.1.rows() == Rows::Resp) {
+        let headlines = HEADLINES.into_iter().map(|(_, headline)| headline);
+        for (system, load) in headlines.filter(|it| it.1.rows() == Rows::Resp) {
             assert!(
                 cases
                     .iter()

@@ -162,7 +162,7 @@ fn rows(bench: &Bench<'_>, queries: &[Query]) -> Result<Vec<Row>> {
         for (format, aim) in [("CSV", 1.0), ("Parquet", 0.5)] {
             let tables = [&sales, &customers].map(|it| it.with_extension(format.to_lowercase()));
             let what = format!("{}, {format}", query.name);
-            if !bench.needs(&what) {
+            if !bench.args.needs(&what) {
                 continue;
             }
             let medians = measure(bench, &what, query, &tables, &python)?;
