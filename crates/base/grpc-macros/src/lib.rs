@@ -71,3 +71,34 @@ fn expand_method(service: &Path, server: &Type, method: &ImplItemFn) -> Result<I
         }
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(source: &str) -> Option<String> {
+        let result = expand(syn::parse_str(source).unwrap());
+        result.err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn an_inherent_or_generic_impl_is_refused() {
+        for source in ["impl Server {}", "impl<T> Kv for Server<T> {}"] {
+            assert!(error(source).unwrap().contains("`impl Service for Type`"));
+        }
+    }
+
+    #[test]
+    fn a_method_of_another_form_is_refused() {
+        let error = |method| error(&format!("impl Kv for Server {{ {method} {{}} }}"));
+        assert_eq!(error("async fn get(&self, request: Get) -> Value"), None);
+        for method in [
+            "fn get(&self, request: Get) -> Value",
+            "async fn get(&self) -> Value",
+            "async fn get(&self, request: Get, other: Get) -> Value",
+            "async fn get(&self, request: Get)",
+        ] {
+            assert!(error(method).unwrap().contains("`async fn name("));
+        }
+    }
+}
