@@ -49,6 +49,17 @@ jobs:
         with: { persist-credentials: false }
       - run: cargo xtask ci sim
 
+  # The benchmark programs are a separate workspace, which the other jobs do not compile.
+  bench:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions: { contents: read }
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with: { persist-credentials: false }
+      - run: cargo xtask ci bench
+
   # Advisories appear without a commit, so this runs on the schedule, too.
   deny:
     runs-on: ubuntu-24.04

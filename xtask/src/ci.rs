@@ -51,6 +51,8 @@ pub(crate) enum Job {
     Test,
     /// A few hundred simulated runs whose seeds come from the commit.
     Sim,
+    /// Format, clippy and the tests of the benchmark programs in `bench/`. It measures nothing.
+    Bench,
     /// Licences, advisories and sources of dependencies, where cargo-deny is installed.
     Deny,
 }
@@ -64,6 +66,7 @@ pub(crate) fn run(jobs: &[Job]) -> Result<()> {
             Job::Smoke => smoke()?,
             Job::Test => runner::run(&runner::TestArgs::default())?,
             Job::Sim => sim()?,
+            Job::Bench => bench()?,
             Job::Deny => deny()?,
         }
     }
@@ -103,6 +106,17 @@ fn sim() -> Result<()> {
         &[&words[..], &["--first", &first, "--seeds", seeds]].concat(),
         &[],
     )
+}
+
+fn bench() -> Result<()> {
+    for line in [
+        "fmt --manifest-path bench/Cargo.toml --all -- --check",
+        "clippy --manifest-path bench/Cargo.toml --quiet --locked --all-targets -- -D warnings",
+        "test --manifest-path bench/Cargo.toml --quiet --locked",
+    ] {
+        sh::run_cargo(&line.split(' ').collect::<Vec<_>>(), &[])?;
+    }
+    Ok(())
 }
 
 fn deny() -> Result<()> {
