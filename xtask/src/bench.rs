@@ -74,7 +74,7 @@ enum Bench {
     GeoStore,
     /// The text game with 5,000 players, and Evennia with its own bots.
     Mud,
-    /// What clients notice while slots move between groups, and what groups cost.
+    /// The effect of slot migration on clients, and the overhead of Raft groups.
     Shard,
     /// The market: purchases beside Postgres, searches, streams, shoppers.
     Market,
@@ -89,60 +89,60 @@ pub(crate) struct BenchArgs {
     /// Which benchmark.
     #[arg(value_enum)]
     bench: Bench,
-    /// How often everything is measured; the table has medians. `geo` measures once.
+    /// The number of rounds; the table has medians. `geo` measures once.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// A fifth of the requests: to see that it works, not to compare. Of `all`: two rounds at
+    /// A smoke test with a reduced load, not fit for comparisons. For `all`: two rounds at
     /// full size; a ratio that drops is measured again in `--rounds` rounds.
     #[arg(long)]
     quick: bool,
-    /// Of `all`: only these benchmarks.
+    /// For `all`: only these benchmarks.
     #[arg(long, value_enum, value_delimiter = ',')]
     benches: Vec<Bench>,
-    /// Of `all`: write the measured ratios into the summary instead of failing on a drop. Of `kv`
+    /// For `all`: write the measured ratios into the summary instead of failing on a drop. For `kv`
     /// with the rows `resp` and `puts`: write its ratios there too.
     #[arg(long, conflicts_with = "dry")]
     update: bool,
-    /// Of `kv`: also measure this other `kontiki` binary in every round, and compare the two.
+    /// For `kv`: also measure this other `kontiki` binary in every round, and compare the two.
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
-    /// Of `listing` and `kv --rows scale`: the number of keys.
+    /// For `listing` and `kv --rows scale`: the number of keys.
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
     keys: u64,
-    /// Of `kv`, `shard` and `geo`: only these rows. Their sections are written if they are complete.
+    /// For `kv`, `shard` and `geo`: only these rows. Only complete sections are written.
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<rows::Rows>,
-    /// Only these systems.
+    /// For `kv` and `ycsb`: only these systems.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<systems::System>,
     /// Only these parts of `mapreduce`.
     #[arg(long, value_enum, value_delimiter = ',')]
     parts: Vec<mapreduce::Part>,
-    /// Of `kmeans`: only the measurements whose name contains one of these. Needs `--dry`.
+    /// For `kmeans`: only the measurements whose name contains one of these. Needs `--dry`.
     #[arg(long, value_delimiter = ',', requires = "dry")]
     shapes: Vec<String>,
     /// Set by `all`: the measurements that it needs.
     #[arg(skip)]
     headlines: Vec<summary::Headline>,
-    /// Of `lsp`: only these parts.
+    /// For `lsp`: only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     part: Vec<lsp::Part>,
-    /// Of `lsp` and `geo`: keep what earlier runs have measured, and isn't measured again.
+    /// For `lsp` and `geo`: keep earlier results for the measurements that this run skips.
     #[arg(long)]
     resume: bool,
-    /// Of `geo --rows leases`: only these lease policies.
+    /// For `geo --rows leases`: only these lease policies.
     #[arg(long, value_enum, value_delimiter = ',')]
     policy: Vec<geo::Policy>,
-    /// Of `geo-store`: only the comparison with Valkey.
+    /// For `geo-store`: only the comparison with Valkey.
     #[arg(long)]
     beside_valkey: bool,
-    /// Of `mud`: so many players.
+    /// For `mud`: the number of players.
     #[arg(long, default_value_t = 5_000)]
     players: u64,
     /// The duration of each load of `kv` (3), `ycsb` (3), `mud` (20) and `shard` (40).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
-    /// Of `mud`: without Evennia.
+    /// For `mud`: without Evennia.
     #[arg(long)]
     alone: bool,
     /// Write nothing under docs/.

@@ -1,4 +1,4 @@
-//! The jobs of CI. `.ci/run` and the hosted workflow only call these.
+//! The CI jobs. The hosted workflow calls these; `.ci/run` calls `sources`, then `test --lint`.
 
 use std::path::Path;
 

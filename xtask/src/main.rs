@@ -1,6 +1,6 @@
 //! The project's development tools: `cargo xtask <command>`.
 //!
-//! Developers and CI run the same commands: CI is only `cargo xtask ci <job>`. The tool needs only
+//! Developers and CI run the same commands, `cargo xtask ci` and `test`. The tool needs only
 //! a Rust toolchain. Other programs (cargo-deny, redis-server, etcd, perf) are optional, and steps
 //! that are skipped without them are reported.
 #![expect(
@@ -40,7 +40,7 @@ struct Args {
 enum Command {
     /// Run every test in its own process, then the doctests.
     Test(runner::TestArgs),
-    /// Run what CI runs: one job, or smoke, test and deny when none is named.
+    /// Run CI jobs: the named ones, or smoke, test and deny when none is named.
     Ci {
         /// Which jobs.
         #[arg(value_enum)]
@@ -50,17 +50,17 @@ enum Command {
     Tidy,
     /// Check that the public Rust items of the released commits are intact.
     Api,
-    /// Make small changes to a core, one at a time, and list those that its tests miss.
+    /// Run mutation testing on a core crate, and list the surviving mutants.
     Mutants(mutants::MutantsArgs),
-    /// Break everything around a cluster of real processes, and check every answer.
+    /// Inject faults into a cluster of real processes, and check linearizability.
     Chaos(chaos::ChaosArgs),
     /// Run a system in the deterministic simulator.
     Sim(suite::SimArgs),
-    /// Compare with Valkey, etcd and other consensus cores; writes docs/benchmarks.md.
+    /// Benchmark against Valkey, etcd and other systems; writes docs/benchmarks.md.
     Bench(bench::BenchArgs),
     /// Run Celery, Sidekiq, `BullMQ` and other Redis applications while the leader is killed.
     Compat(compat::CompatArgs),
-    /// Show the main job on real input, at full size.
+    /// Run the database, or the compute jobs, on real input, at full size.
     Demo(suite::DemoArgs),
     /// Build packages of the program into target/dist.
     #[command(visible_alias = "package")]

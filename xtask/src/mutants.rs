@@ -30,12 +30,12 @@ const NOT_THE_CORE: [&str; 3] = ["**/fuzz.rs", "**/fuzz/**", "**/planted.rs"];
 /// Arguments of `cargo xtask mutants`.
 #[derive(Args, Debug)]
 pub(crate) struct MutantsArgs {
-    /// The crate to change, e.g. `kv-core`.
+    /// The crate to mutate, e.g. `kv-core`.
     core: String,
-    /// Change only files that match, e.g. `glob.rs` or `crates/db/raft/src/log/*`; may be repeated.
+    /// Mutate only files that match, e.g. `glob.rs` or `crates/db/raft/src/log/*`; may be repeated.
     #[arg(long, value_name = "GLOB")]
     file: Vec<String>,
-    /// Make only every Nth change, beginning with number K, counted from 0: a sample of all files.
+    /// Test only every Nth mutant, beginning with number K, counted from 0: a sample of all files.
     #[arg(long, value_name = "K/N")]
     shard: Option<String>,
 }
@@ -137,7 +137,7 @@ fn try_changes(core: &str, more: &[&str]) -> Result<Outcome> {
     match status.code() {
         // The exit codes for all caught, some missed, and some timed out.
         Some(0 | 2 | 3) => read_outcome(&sh::root()),
-        Some(4) => bail!("the tests fail without any change: see {OUTPUT}/mutants.out/log"),
+        Some(4) => bail!("the tests fail without a mutation: see {OUTPUT}/mutants.out/log"),
         _ => bail!("cargo mutants: {status}"),
     }
 }
@@ -172,7 +172,7 @@ fn describe(core: &Path, line: &str) -> Result<String> {
         Some((file, number, column, change))
     };
     let (file, number, column, change) =
-        parts().with_context(|| format!("cargo-mutants wrote a line of another form: {line}"))?;
+        parts().with_context(|| format!("cannot parse this output of cargo-mutants: {line}"))?;
     let path = core.join("src").join(file);
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let code: String = text
@@ -227,14 +227,15 @@ fn report(
     let caught = outcome.caught + outcome.hung;
     let percent = percent(caught, unknown.len());
     println!(
-        "{core}: {caught} changes caught ({} by a test that hung), {} missed, {} harmless, {} not built: {percent:.1} %",
+        "{core}: {caught} mutants caught ({} by timeout), {} missed, {} equivalent, \
+         {} unviable: {percent:.1} %",
         outcome.hung,
         unknown.len(),
         listed.len(),
         outcome.not_built,
     );
     if percent < CAUGHT_PERCENT_MIN {
-        bail!("less than {CAUGHT_PERCENT_MIN} % of the changes that matter were caught");
+        bail!("less than {CAUGHT_PERCENT_MIN} % of the non-equivalent mutants were caught");
     }
     Ok(())
 }

@@ -22,22 +22,22 @@ pub(crate) fn bless(args: &[String]) -> Result<()> {
 enum System {
     /// The consensus core under crashes, partitions, bad disks and bad clocks.
     Raft,
-    /// The same, with leases that belong to the group: in the log, or waited out.
+    /// The same, with group-wide lease policies such as `log` and `wait-out`.
     Leases,
     /// The same, with read leases at followers.
     Everywhere,
-    /// The same, with members in zones that matter.
+    /// The same, with zone-aware commits and leader placement.
     Zones,
     /// The same, with a group that is mostly idle and quiesces.
     #[value(alias = "doze")]
     Quiesce,
-    /// What the database promises its users: sessions, transactions, locks, watches.
+    /// The database's guarantees: idempotent writes, transactions, locks, watches.
     Database,
     /// The `MapReduce` core under crashes, losses and two coordinators.
     Mapreduce,
     /// The geo store's actors under partitions, crashes, full disks and wrong clocks.
     Geo,
-    /// Slots that move between groups, whose leaders are replaced.
+    /// Slot migration and cross-shard transactions under leader changes.
     Shards,
     /// LSP endpoints under loss, reordering, duplication and corruption.
     Lsp,
@@ -143,16 +143,16 @@ pub(crate) struct DemoArgs {
     /// The demonstration.
     #[arg(value_enum)]
     demo: Demo,
-    /// Of `words`: how many; the list of Debian's package wamerican has 104,334.
+    /// For `words`: the number of words; the list of Debian's package wamerican has 104,334.
     #[arg(long, default_value_t = 104_334)]
     words: u64,
-    /// Of `files`: how many packages' copyright files, beside the licences.
+    /// For `files`: the number of packages' copyright files, in addition to the licences.
     #[arg(long, default_value_t = 1_000)]
     files: u64,
-    /// For how long things happen to the nodes.
+    /// How long faults are injected.
     #[arg(long, default_value_t = 120)]
     seconds: u64,
-    /// What the schedule is drawn from.
+    /// Seeds the fault schedule.
     #[arg(long, default_value_t = 7)]
     seed: u64,
 }

@@ -49,10 +49,10 @@ struct Args {
     #[arg(long, default_value_t = 160, value_parser = clap::value_parser!(u32).range(1..))]
     blocks: u32,
     /// A command that reaches a node of Bitcoin Core whose regtest chain is empty, such as
-    /// "bitcoin-cli -regtest": it gives the templates and judges the blocks too
+    /// "bitcoin-cli -regtest": it supplies the templates and also validates the blocks
     #[arg(long, value_name = "COMMAND")]
     node: Option<Node>,
-    /// More words for `kontiki miner block`, such as --endpoint=127.0.0.1:6060
+    /// Extra arguments for `kontiki miner block`, such as --endpoint=127.0.0.1:6060
     #[arg(last = true)]
     words: Vec<String>,
 }
@@ -82,7 +82,7 @@ fn main() -> Result<()> {
         chain.extend(block);
     }
     println!(
-        "{} blocks with {} transactions are accepted by the crate bitcoin, {} spoilt ones are not",
+        "{} blocks with {} transactions are accepted by the crate bitcoin, {} invalid ones are not",
         args.blocks,
         chain.transactions,
         SPOILT.len()
@@ -90,7 +90,7 @@ fn main() -> Result<()> {
     if let Some(node) = &args.node {
         node.expect_tip(&chain.tip, chain.height)?;
         println!(
-            "{} has them all too, up to {}, and refused the spoilt ones",
+            "{} has them all too, up to {}, and rejected the invalid ones",
             node.version()?,
             chain.tip.block_hash()
         );
@@ -113,7 +113,7 @@ fn refuse_spoilt(args: &Args, proposal: &Proposal, block: &Block) -> Result<()> 
         spoil(&mut block);
         ensure!(
             proposal.judge(&block).is_err(),
-            "a spoilt block is accepted: {reason}"
+            "an invalid block was accepted: {reason}"
         );
         if let Some(node) = &args.node {
             node.refuse(&block, reason)?;
@@ -309,11 +309,11 @@ impl Proposal {
     fn judge(&self, block: &Block) -> Result<()> {
         let header = &block.header;
         let bits = CompactTarget::from_consensus(0x207f_ffff);
-        ensure!(header.bits == bits, "other bits");
-        ensure!(header.prev_blockhash == self.previous, "another parent");
+        ensure!(header.bits == bits, "wrong difficulty bits");
+        ensure!(header.prev_blockhash == self.previous, "wrong parent");
         header.validate_pow(Target::from_compact(bits))?;
         ensure!(block.check_merkle_root(), "the Merkle root is wrong");
-        ensure!(block.check_witness_commitment(), "the witnesses differ");
+        ensure!(block.check_witness_commitment(), "bad witness commitment");
         let [coinbase, transactions @ ..] = &block.txdata[..] else {
             bail!("no coinbase");
         };
@@ -329,7 +329,7 @@ impl Proposal {
         );
         ensure!(
             coinbase.is_coinbase(),
-            "the first transaction spends something"
+            "the first transaction is not a coinbase"
         );
         ensure!(transactions == self.transactions, "other transactions");
         let paid: Amount = coinbase.output.iter().map(|output| output.value).sum();
@@ -340,7 +340,7 @@ impl Proposal {
         );
         ensure!(
             coinbase.output[0].script_pubkey == pay_script(),
-            "another is paid"
+            "the coinbase pays the wrong script"
         );
         let ids: std::collections::BTreeSet<Txid> =
             block.txdata.iter().map(Transaction::compute_txid).collect();

@@ -88,7 +88,7 @@ impl Node {
         let answer = self.answer(block)?;
         ensure!(
             answer == reason,
-            "a spoilt block should be {reason}, but the node answers {answer:?}"
+            "an invalid block should be rejected as {reason}, but the node answers {answer:?}"
         );
         Ok(())
     }

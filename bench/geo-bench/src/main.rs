@@ -69,9 +69,9 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         seconds: u64,
     },
-    /// A change of very many keys in one region while another one joins, and what readers in a third notice of it.
+    /// A bulk write in one region while another joins, and the read latency in a third.
     Many {
-        /// Ports from here on.
+        /// The first port to use.
         #[arg(long)]
         port: u16,
         #[arg(long, default_value_t = 1_000_000)]
@@ -88,7 +88,7 @@ async fn main() -> Result<()> {
             let mut server = Server::start(options).await?;
             println!("ready");
             server.failed().await;
-            bail!("the region can't go on");
+            bail!("the region has failed");
         }
         Command::Inside { seconds } => inside(seconds).await?,
         Command::Streams { at, seconds } => streams(at, seconds).await?,
@@ -253,7 +253,7 @@ async fn regions(at: Vec<String>, rate: u64, seconds: u64) -> Result<serde_json:
             while client.get(format!("last:{region}")).await?.is_none() {
                 ensure!(
                     ended.elapsed() < Duration::from_secs(60),
-                    "the regions don't agree"
+                    "regions did not converge"
                 );
                 sleep(Duration::from_millis(5)).await;
             }

@@ -49,7 +49,7 @@ impl Region {
 
     /// Its peak memory use, in megabytes.
     fn peak_mb(&self) -> Result<f64> {
-        let id = self.child.id().context("it runs")?;
+        let id = self.child.id().context("the process has exited")?;
         let status = std::fs::read_to_string(format!("/proc/{id}/status"))?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let kib = line.and_then(|line| line.split_whitespace().next());
@@ -78,7 +78,7 @@ pub(crate) async fn run(port: u16, keys: u64) -> Result<serde_json::Value> {
     for region in [&writes, &reads, &joins] {
         // The hub counts the region's keys; they reach its actor within half a second.
         while region.status().await?.keys <= keys {
-            ensure!(start.elapsed() < DEADLINE, "the regions don't agree");
+            ensure!(start.elapsed() < DEADLINE, "regions did not converge");
             sleep(Duration::from_millis(20)).await;
         }
     }

@@ -60,7 +60,7 @@ struct Args {
     /// The namespace at the other end
     #[arg(long, default_value = "link-b", value_name = "NAME")]
     namespace_b: String,
-    /// The address of the end in namespace A; the network has 24 bits
+    /// The address of the end in namespace A, in a /24 network
     #[arg(long, default_value = "10.99.0.1", value_name = "IP")]
     address_a: Ipv4Addr,
     /// The address of the end in namespace B
@@ -77,7 +77,7 @@ struct Args {
     /// The name of the devices
     #[arg(long, default_value = "link0", value_name = "NAME")]
     device: String,
-    /// The largest packet
+    /// The MTU, in bytes
     #[arg(long, default_value_t = 1500, value_name = "BYTES")]
     mtu: u16,
     /// Bandwidth in each direction: bit/s, with kbit, mbit or gbit; unlimited by default
@@ -95,7 +95,7 @@ struct Args {
     /// The same from B to A, if it differs
     #[arg(long, value_parser = units::share, value_name = "PERCENT")]
     loss_back: Option<f64>,
-    /// Which packets are lost
+    /// Seed for random packet loss
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// What to run while the link exists

@@ -42,8 +42,8 @@ pub(crate) struct Relay {
 
 impl Relay {
     pub(crate) fn start(ports: Vec<Port>, paths: Vec<Path>) -> Result<Self> {
-        let stop = eventfd(0, EventfdFlags::empty()).context("cannot make an event")?;
-        let stopped = stop.try_clone().context("cannot share an event")?;
+        let stop = eventfd(0, EventfdFlags::empty()).context("cannot create eventfd")?;
+        let stopped = stop.try_clone().context("cannot clone eventfd")?;
         let thread = thread::Builder::new()
             .name("relay".to_owned())
             .spawn(move || run(&ports, paths, &stopped))
@@ -62,7 +62,7 @@ impl Relay {
 
 fn run(ports: &[Port], mut paths: Vec<Path>, stop: &OwnedFd) -> Result<Vec<Path>> {
     if let Err(error) = rustix::process::setpriority_process(None, PRIORITY) {
-        eprintln!("warning: the link has no priority, and may be late: {error}");
+        eprintln!("warning: cannot raise the priority, so packets may be late: {error}");
     }
     let mut buffer = vec![0; PACKET_BYTES_MAX];
     loop {

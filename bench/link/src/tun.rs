@@ -38,7 +38,7 @@ impl Tun {
         if name.len() >= NAME_BYTES || name.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "a name of 1 to 15 bytes",
+                "a device name must have 1 to 15 bytes",
             ));
         }
         request.name[..name.len()].copy_from_slice(name.as_bytes());

@@ -8,7 +8,7 @@ pub(crate) fn rate(text: &str) -> Result<u64, String> {
     let rate = scaled(text, &scales).ok_or("write a rate such as 20mbit or 500kbit")?;
     whole(rate)
         .filter(|&rate| rate > 0)
-        .ok_or_else(|| "a rate is above zero".to_owned())
+        .ok_or_else(|| "rate must be positive".to_owned())
 }
 
 /// `25ms` as a duration.

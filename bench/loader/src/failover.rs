@@ -39,10 +39,10 @@ pub struct Failover {
     /// `host:port` of the leader's gRPC listener, then those of the other nodes.
     #[arg(long, value_delimiter = ',', required = true)]
     endpoints: Vec<String>,
-    /// The leader's process.
+    /// The leader's process ID.
     #[arg(long)]
     pid: i32,
-    /// Reads a second, of keys that are drawn evenly.
+    /// Reads per second, of uniformly random keys.
     #[arg(long, default_value_t = 1_000)]
     reads: u32,
     /// Writes a second.
@@ -96,7 +96,7 @@ pub async fn run(args: Failover) -> Result<()> {
         end,
     ));
     sleep_until(kill_at).await;
-    let pid = Pid::from_raw(args.pid).context("no process has this number")?;
+    let pid = Pid::from_raw(args.pid).context("not a valid process ID")?;
     let killed = Instant::now();
     kill_process(pid, Signal::KILL).context("cannot kill the leader")?;
     leader.store(NO_LEADER, Ordering::Release);

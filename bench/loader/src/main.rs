@@ -61,7 +61,7 @@ enum Command {
     Events(Events),
     /// List the keys that `fill` wrote, and measure how long that delays writes.
     Listing(Listing),
-    /// Take a lock and free it, again and again.
+    /// Repeatedly acquire and release a lock.
     Locks(Locks),
     /// Kill the leader of a Kontiki cluster, and measure the failover.
     Failover(failover::Failover),
@@ -69,16 +69,16 @@ enum Command {
     Ycsb(ycsb::Args),
 }
 
-/// Whose protocol is spoken.
+/// The protocol to use.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum System {
     /// `kontiki.kv.v1.Kv`.
     Kontiki,
     /// `kontiki.kv.v1.Kv/Batch`, 100 operations in each call; each counts as one.
     KontikiBatch,
-    /// `kontiki.kv.v1.Kv/Pipeline`: one call a client, one operation in each message.
+    /// `kontiki.kv.v1.Kv/Pipeline`: one stream per client, one operation in each message.
     KontikiPipeline,
-    /// The same, with one call for all clients of a connection.
+    /// The same, with one stream for all clients of a connection.
     KontikiSharedPipeline,
     /// `etcdserverpb.KV`.
     Etcd,
@@ -150,7 +150,7 @@ struct Single {
     /// Reads a second, of all servers together.
     #[arg(long, default_value_t = 800.0)]
     rate: f64,
-    /// Reads so many keys of an earlier `fill` in turn, instead of one key that is never changed.
+    /// Read this many keys of an earlier `fill` in turn, instead of one key that is never changed.
     #[arg(long)]
     keys: Option<std::num::NonZeroU64>,
 }
@@ -200,7 +200,7 @@ struct Watches {
     endpoint: String,
     #[arg(long, default_value_t = 1_000)]
     watches: u64,
-    /// Of the keys 0 to N each watch has an equal part, as far as decimal prefixes allow.
+    /// The number of keys. Each watch covers an equal share, rounded down to a power of ten.
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
     #[arg(long, default_value_t = 10.0)]

@@ -66,7 +66,7 @@ fn check(answers: &mut BufReader<TcpStream>, value: &[u8]) -> Result<()> {
     for expected in expected.split_inclusive('\n') {
         let mut line = String::new();
         answers.read_line(&mut line)?;
-        ensure!(line == expected, "{expected:?} is due, not {line:?}");
+        ensure!(line == expected, "expected {expected:?}, got {line:?}");
     }
     let mut bytes = vec![0; value.len() + 2];
     answers.read_exact(&mut bytes)?;

@@ -27,11 +27,11 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Receive from one sender, print what came as JSON, and end.
+    /// Receive from one sender, print the measurements as JSON, and exit.
     Receive(Receive),
     /// Send until killed, or until the receiver is gone.
     Send(Send),
-    /// Hold connections that say nothing, until killed.
+    /// Accept and hold idle connections until killed.
     IdleServer {
         #[arg(long)]
         bind: SocketAddr,
@@ -40,7 +40,7 @@ enum Command {
         #[arg(long, default_value_t = 10_000)]
         connections: usize,
     },
-    /// Open connections that say nothing, print `ready`, and keep them until killed.
+    /// Open idle connections, print `ready`, and keep them until killed.
     IdleClients {
         #[arg(long)]
         to: SocketAddr,
@@ -101,10 +101,10 @@ struct Send {
     /// Bytes of a message.
     #[arg(long, default_value_t = 1_000)]
     message: usize,
-    /// Messages a second; without it, as many as go.
+    /// Messages per second; unlimited by default.
     #[arg(long)]
     rate: Option<f64>,
-    /// Print what LSP knows of the connection every second.
+    /// Print LSP's connection statistics every second.
     #[arg(long)]
     verbose: bool,
     /// Where a QUIC server leaves its certificate.

@@ -172,7 +172,7 @@ async fn play(
                 let come = Player::come(&at, &name, number);
                 timeout(DEADLINE, come)
                     .await
-                    .with_context(|| format!("{name} doesn't get in"))??
+                    .with_context(|| format!("{name}: login timed out"))??
             };
             player.spread_out().await?;
             inside.fetch_add(1, Ordering::Relaxed);
@@ -186,7 +186,7 @@ async fn play(
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    eprintln!("all are in after {:.0} s", begun.elapsed().as_secs_f64());
+    eprintln!("all logged in at {:.0} s", begun.elapsed().as_secs_f64());
     let start = tokio::time::Instant::now() + Duration::from_secs(3);
     go.send_replace(Some((start, start + Duration::from_secs(seconds))));
     sleep_until(start).await;
@@ -210,7 +210,7 @@ async fn play(
         slowest.push((second.value_at_quantile(0.99) / 1_000_000).to_string());
     }
     eprintln!(
-        "the slowest of 100 answers in each second, in ms: {}",
+        "p99 reply latency in each second, in milliseconds: {}",
         slowest.join(" ")
     );
     let each = |at: usize| (after[at] - before[at]) / latencies.len() as f64;
@@ -369,7 +369,7 @@ impl Player {
             }
             from = self.seen.len().saturating_sub(longest);
             let count = timeout(DEADLINE, self.stream.read_buf(&mut self.seen)).await??;
-            ensure!(count > 0, "the connection ends");
+            ensure!(count > 0, "the connection was closed");
         }
     }
 }

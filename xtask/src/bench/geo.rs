@@ -1,10 +1,10 @@
-//! `cargo xtask bench geo`: what each lease policy costs and gives between distant regions.
+//! `cargo xtask bench geo`: latency and failover time of each lease policy across regions.
 //!
-//! Five nodes, three of them in one region and one in each of two others. Who leads decides how
-//! far the nearest majority is: 0.2, 30 or 100 ms there and back. Clients are on the leader's
-//! machine, except in `readers.rs`. Real processes run in network namespaces that a program of
-//! `bench/` joins, where the machine allows that. The leaders' policies are also measured in the
-//! simulated world, which has no CPU to run out of and runs everywhere.
+//! Five nodes, three of them in one region and one in each of two others. The leader's region
+//! sets the round trip to the nearest majority: 0.2, 30 or 100 ms. Clients are on the leader's
+//! machine, except in `readers.rs`. Real processes run in network namespaces connected by
+//! `bench/link`, where the machine allows that. The leaders' policies are also measured in the
+//! simulator, which does not model CPU time and needs no root.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! k-means beside scikit-learn, faiss and Spark: same points, same start, same iterations.
+//! k-means beside scikit-learn, faiss and Spark: the same points, initial centroids and iterations.
 //!
 //! The peers come from `PyPI` into a virtual environment under target/bench; without it their
 //! rows are left out, with a message.

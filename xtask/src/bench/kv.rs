@@ -279,7 +279,7 @@ fn session(
         results.ciphers.insert(encrypted.cipher()?);
         ensure!(
             results.ciphers.len() == 1,
-            "systems speak TLS in other ways: {:?}",
+            "the systems negotiated different TLS ciphers: {:?}",
             results.ciphers
         );
     }

@@ -1,7 +1,7 @@
-//! `cargo xtask bench lsp`: LSP beside QUIC and TCP, on a link whose faults are known.
+//! `cargo xtask bench lsp`: LSP beside QUIC and TCP, on an emulated lossy link.
 //!
-//! The link is a program of `bench/`: two network namespaces joined by 20 Mbit/s, 50 ms there
-//! and back, a queue of 125 kB, and independent loss each way. The kernel's TCP and quinn run
+//! The link is `bench/link`: two network namespaces joined at 20 Mbit/s, with a 50 ms round
+//! trip, a queue of 125 kB, and independent loss each way. The kernel's TCP and quinn run
 //! in the same rounds. What the original coursework reached on such a link was measured
 //! elsewhere and published; it can't be run here, and its rows say so.
 
@@ -22,7 +22,7 @@ use crate::bench::report::{Row, Table, median};
 use crate::bench::{self, BenchArgs};
 use crate::sh;
 
-/// Parts of this benchmark, so that each fits a quiet moment.
+/// Parts of this benchmark, which can be run separately.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Part {
     /// Goodput over the link.
@@ -31,7 +31,7 @@ pub(crate) enum Part {
     Latency,
     /// Small messages on loopback.
     Loopback,
-    /// Ten thousand connections that say nothing.
+    /// Ten thousand idle connections.
     Idle,
 }
 

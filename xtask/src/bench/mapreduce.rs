@@ -1,4 +1,4 @@
-//! MapReduce beside DuckDB, Polars, Spark and GNU sort, and k-means beside its libraries.
+//! MapReduce beside DuckDB, Polars, Spark and GNU sort.
 //!
 //! Every system gets the same input, which is generated once and kept, and must give the same
 //! output, which is compared. Peers come from PyPI into an environment under `target/bench`; one

@@ -1,5 +1,5 @@
-//! The marketplace: purchases of few items by many buyers, beside the same purchase written for Postgres; searches,
-//! streams, and people who shop.
+//! The marketplace: contended purchases of hot items, compared with Postgres; searches,
+//! notification streams and simulated shoppers.
 
 use std::fs;
 use std::os::unix::fs::chown;

@@ -1,4 +1,4 @@
-//! The miner: its kernels beside plain code, and a pool beside its workers' bare cores.
+//! The miner: its kernels against the `sha2` crate, and a pool against plain hashing threads.
 
 use std::process::Command;
 
@@ -103,7 +103,7 @@ fn kernel_rows(lines: &[Value]) -> Result<Vec<Row>> {
     for (problem, what, peers, aim) in PROBLEMS {
         let speeds = KERNELS.map(|kernel| speed(problem, kernel));
         let best = speeds.into_iter().flatten().max_by(f64::total_cmp);
-        let best = best.with_context(|| format!("no kernel did {problem}"))?;
+        let best = best.with_context(|| format!("no kernel result for {problem}"))?;
         for (number, peer) in peers
             .into_iter()
             .enumerate()
@@ -131,7 +131,7 @@ fn kernel_rows(lines: &[Value]) -> Result<Vec<Row>> {
 fn pool_rows(lines: &[Value]) -> Result<Vec<Row>> {
     let of = |what: &str| {
         let found = lines.iter().find(|line| line["what"] == what);
-        found.with_context(|| format!("the pool said nothing of {what}"))
+        found.with_context(|| format!("the pool benchmark reported no {what}"))
     };
     let (latency, fairness) = (of("latency")?, of("fairness")?);
     let (worker, server) = (of("killed worker")?, of("killed server")?);

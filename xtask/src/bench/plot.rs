@@ -1,4 +1,4 @@
-//! Pictures, drawn by the program `plots`.
+//! SVG charts, drawn by `bench/plots`.
 
 use std::fs;
 use std::io::Write as _;

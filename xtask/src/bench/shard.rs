@@ -213,7 +213,7 @@ impl<'p> Cluster<'p> {
         });
         Ok(Migration {
             seconds: began.elapsed().as_secs_f64(),
-            frozen: waited.with_context(|| format!("no pause is told in {told:?}"))?,
+            frozen: waited.with_context(|| format!("no slot downtime in {told:?}"))?,
         })
     }
 

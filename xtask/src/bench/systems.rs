@@ -156,7 +156,7 @@ impl Running {
     pub(crate) fn kill(&mut self) -> Result<()> {
         self.servers.clear();
         let base = self.base_port;
-        wait_until("the end of what was killed", || Ok(are_free(base)))
+        wait_until("the killed servers' ports", || Ok(are_free(base)))
     }
 }
 

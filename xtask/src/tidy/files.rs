@@ -39,7 +39,7 @@ pub(crate) fn check_places(tree: &Tree, report: &mut Report) {
                 if !before
                     .is_some_and(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'))
                 {
-                    let text = format!("`{place}` is a place on one machine: use a relative path");
+                    let text = format!("`{place}` is specific to one machine: use a relative path");
                     report.add(&file.path, number + 1, text);
                 }
             }

@@ -155,7 +155,7 @@ pub(crate) fn check_ascii(tree: &Tree, report: &mut Report) {
     for file in sources.filter(|file| !file.path.contains("/testdata/")) {
         for (number, line) in file.text().lines().enumerate() {
             if let Some(found) = line.chars().find(|c| !c.is_ascii()) {
-                let text = format!("`{}` is not ASCII: write it so", found.escape_unicode());
+                let text = format!("`{}` is not ASCII: escape it", found.escape_unicode());
                 report.add(&file.path, number + 1, text);
             }
         }
@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(run(check_ascii, "a.rs", "let a = 'b';"), [""; 0]);
         assert_eq!(
             run(check_ascii, "a.rs", "// 5 \u{b5}s"),
-            ["a.rs:1: `\\u{b5}` is not ASCII: write it so"]
+            ["a.rs:1: `\\u{b5}` is not ASCII: escape it"]
         );
     }
 }

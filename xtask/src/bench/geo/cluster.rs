@@ -1,4 +1,4 @@
-//! Five real nodes in namespaces that are as far apart as regions are.
+//! Five real nodes in network namespaces, with emulated inter-region latency.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -171,7 +171,7 @@ impl<'a> Cluster<'a> {
 
     /// Makes a node lead, and waits for the leases that the policy grants.
     fn lead(&self, wanted: usize) -> Result<()> {
-        wait_until("the leader that is wanted", || {
+        wait_until("the leadership transfer", || {
             let Ok(status) = self.status() else {
                 return Ok(false);
             };

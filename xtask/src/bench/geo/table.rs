@@ -1,4 +1,4 @@
-//! The tables of distant regions.
+//! The result tables of the multi-region lease benchmark.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! The CPU time that each aim leaves for an operation, beside the time that is spent on it.
+//! The CPU budget per operation at each throughput target, and the measured CPU time.
 
 use std::num::NonZeroUsize;
 use std::thread;

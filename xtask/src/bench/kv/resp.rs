@@ -1,4 +1,4 @@
-//! `SET`, `GET` and `MSET` beside Valkey: the loads, their aims and the table.
+//! `SET`, `GET` and `MSET` beside Valkey: the loads, their targets and the table.
 
 use std::fmt::Write as _;
 

@@ -23,7 +23,7 @@ const FILES: u32 = 200;
 
 pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
     if matches!(bench.kontiki, Runner::Threads(_)) {
-        eprintln!("skip: without processes there is no overhead of theirs, and none to kill");
+        eprintln!("skip: the overhead and fault measurements need worker processes");
         return Ok(Vec::new());
     }
     let many = bench.fresh("tiny")?;
@@ -168,7 +168,7 @@ fn same_output(bench: &Bench<'_>, one: &str, other: &str) -> Result<()> {
     for (first, second) in first.iter().zip(&second) {
         ensure!(
             fs::read(first)? == fs::read(second)?,
-            "the fault shows in the output"
+            "the injected fault changed the output"
         );
     }
     Ok(())

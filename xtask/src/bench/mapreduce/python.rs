@@ -1,4 +1,4 @@
-//! Peers from PyPI, in an environment of their own.
+//! Installs the compared systems from PyPI into a virtual environment.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,7 +25,7 @@ pub(crate) fn with(packages: &[(&str, &str)]) -> Result<Option<PathBuf>> {
             if !sh::have(&shown, &["-m", "pip", "install", "-q", package])
                 || !sh::have(&shown, &["-c", &import])
             {
-                eprintln!("skip: {package} is not to be had here");
+                eprintln!("skip: {package} cannot be installed");
                 return Ok(None);
             }
         }
