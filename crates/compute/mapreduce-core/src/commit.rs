@@ -148,7 +148,7 @@ impl Job {
                 }
                 Ok(())
             }
-            _ => Err(malformed("a report of the other stage")),
+            _ => Err(malformed("a report for the wrong stage (map or reduce)")),
         }
     }
 

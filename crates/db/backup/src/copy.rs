@@ -32,7 +32,7 @@ pub enum CopyError {
     #[error(transparent)]
     Snapshot(EngineError),
     /// There is trailing data after the snapshot.
-    #[error("more than a snapshot was sent")]
+    #[error("more data was sent after the end of the snapshot")]
     Longer,
 }
 

@@ -114,7 +114,7 @@ impl PacedSync {
         thread::scope(|scope| {
             let thread = thread::Builder::new().name("engine-sync".to_owned());
             if let Err(error) = thread.spawn_scoped(scope, pace) {
-                tracing::debug!("a compaction is not paced: {error}");
+                tracing::debug!("a compaction runs without periodic fsync: {error}");
             }
             let _running = running;
             compact()

@@ -33,7 +33,7 @@ pub fn write_reply(reply: &Reply, name: &str, shape: Shape, out: &mut Encoder<'_
         (Reply::Version(version), _) => out.integer(i64::try_from(*version).unwrap_or(i64::MAX)),
         (Reply::Error(error), _) => out.error(CommandError::of_reply(*error, name).text()),
         (Reply::Seen(_) | Reply::Listing(_) | Reply::Transaction(_), _) => {
-            out.error("ERR internal error: a reply of another kind");
+            out.error("ERR internal error: unexpected reply type");
         }
     }
 }

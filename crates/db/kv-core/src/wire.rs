@@ -33,7 +33,7 @@ pub enum DecodeError {
         length_max: usize,
     },
     /// Bytes after the end.
-    #[error("{count} bytes too many")]
+    #[error("{count} trailing bytes")]
     Trailing {
         /// Their number.
         count: usize,

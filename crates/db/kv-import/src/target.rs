@@ -73,7 +73,7 @@ enum Outcome {
 impl Target {
     pub(crate) async fn connect(endpoint: &Endpoint, report: &Report) -> Result<Self> {
         let random = ring::rand::generate(&ring::rand::SystemRandom::new());
-        let random = random.map_err(|_| Error::new("the system has no random numbers"))?;
+        let random = random.map_err(|_| Error::new("the system's random source failed"))?;
         let id = u64::from_le_bytes(random.expose());
         Ok(Self {
             client: Client::connect(endpoint).await?,

@@ -31,7 +31,7 @@ use super::{limits, values};
 /// Why a connection ended.
 #[derive(Debug, Error)]
 pub(super) enum End {
-    #[error("it hung up")]
+    #[error("closed by the client")]
     HungUp,
     #[error("it speaks HTTP")]
     Http,

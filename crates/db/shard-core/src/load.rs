@@ -98,7 +98,7 @@ impl Loads {
         let version = input.try_get_u8().map_err(truncated)?;
         if version != VERSION {
             return Err(DecodeError::Unknown {
-                what: "version of a load",
+                what: "version of a load report",
                 value: u64::from(version),
             });
         }

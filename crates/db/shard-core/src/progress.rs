@@ -104,12 +104,12 @@ impl Progress {
     ///
     /// When the input is malformed.
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
-        let what = "a progress";
+        let what = "a migration progress report";
         let truncated = |_| DecodeError::Truncated { what };
         let version = input.try_get_u8().map_err(truncated)?;
         if version != VERSION {
             return Err(DecodeError::Unknown {
-                what: "version of a progress",
+                what: "version of a migration progress report",
                 value: u64::from(version),
             });
         }

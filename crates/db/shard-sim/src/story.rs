@@ -538,7 +538,7 @@ impl Story {
         self.world().calm_down();
         if self.wait(SETTLE_MAX, World::is_settled)?.is_none() {
             let why = self.world().unsettled();
-            return Err(format!("it never came to rest: {why}"));
+            return Err(format!("the cluster did not converge: {why}"));
         }
         self.world().check_end()?;
         Ok(self.summary())

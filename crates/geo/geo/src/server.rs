@@ -468,14 +468,15 @@ async fn load(
         let (disk, state) = journal::open(&dir, seed)?;
         if data_dir.is_proven && disk.position() == 0 {
             tracing::warn!(
-                "the log in {} is empty, so the region recovers as from a copy",
+                "the log in {} is empty, so the region recovers as if restored from a copy",
                 dir.display()
             );
             data_dir.disprove(writer)?;
         }
         if !has_joins && !data_dir.is_proven && state.has_only_region(&region) {
             tracing::warn!(
-                "{} may be a copy, and knows no other region: it will spend as the only one. If \
+                "{} may be a copy, and knows no other region: it will spend account balances \
+                 as if it were the only region. If \
                  the store has other regions, restart with --join (the game: --geo)",
                 dir.display()
             );

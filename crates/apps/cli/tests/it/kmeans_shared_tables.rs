@@ -90,8 +90,8 @@ fn positions_that_contradict_names_are_refused() {
     work.write("in/a.csv", "id,x,y,w\n1,0,0,1\n");
     work.write("in/b.csv", "w,x,y,id\n1,9,9,2\n");
     let run = format!("{RUN} --input in --id-column 1 --weight-column 4");
-    work.fails(&run, "`id` in another place");
+    work.fails(&run, "`id` at a different position");
     work.write("start.csv", "y,z\n0,0\n");
     let run = "kmeans run -k 1 --input in --drop id,w --init start.csv";
-    work.fails(run, "`y` in another place");
+    work.fails(run, "`y` at a different position");
 }

@@ -69,7 +69,7 @@ fn every_node_has_a_line_frontend() {
         "{metrics}"
     );
     let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
-    assert!(log.contains("disconnected: it hung up"), "{log}");
+    assert!(log.contains("disconnected: closed by the client"), "{log}");
     stop(up);
 
     let up = start(directory.path(), port);

@@ -144,7 +144,7 @@ pub(super) async fn live(
             () = shop.closing() => {}
             ended = follow(&shop, &member.party, after, &sender) => if let Err(refusal) = ended {
                 // The browser reconnects by itself.
-                tracing::debug!(%refusal, "live news ended");
+                tracing::debug!(%refusal, "the notification stream ended");
             },
         }
     });

@@ -56,7 +56,7 @@ pub(super) async fn play(
                     false => core::mem::replace(&mut was_late, true),
                 };
                 if is_over {
-                    ensure!(is_playing || !has_played, "the connection was lost before the end");
+                    ensure!(is_playing || !has_played, "the connection was lost mid-session");
                     break;
                 }
                 silent_at = Some(Instant::now() + SILENCE);

@@ -43,7 +43,7 @@ impl Storage for Directory {
         is_last: fn(&str) -> bool,
     ) -> Result<Vec<String>, StorageError> {
         let path = self.at(folder);
-        let failed = |error| StorageError::disk(&path, "look into", error);
+        let failed = |error| StorageError::disk(&path, "list", error);
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             other => other.map_err(failed)?,

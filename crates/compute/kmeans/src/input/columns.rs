@@ -251,7 +251,7 @@ pub(super) fn check_numbers(
         let is_same = names[used].eq_ignore_ascii_case(name);
         if !name.is_empty() && !is_same && this.position(name).is_some() {
             return Err(format!(
-                "has `{name}` in another place than the first file: give columns by name"
+                "has `{name}` at a different position than in the first file: give columns by name"
             ));
         }
     }

@@ -52,7 +52,7 @@ impl<C: Cluster> Job<'_, C> {
                 wanted.find(|(at, name)| columns.position(name).is_some_and(|it| it != *at))
             {
                 let what = format!(
-                    "has `{name}` in another place than the input, and lacks other names of it: rename its columns"
+                    "has `{name}` at a different position than in the input, and lacks other input columns: rename its columns"
                 );
                 return Err(crate::input::InputError::file(&path.to_string_lossy(), what).into());
             }

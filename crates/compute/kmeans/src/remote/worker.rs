@@ -211,7 +211,7 @@ fn despite_outages<T>(mut read: impl FnMut() -> Result<T, InputError>) -> Result
             Err(InputError::Data(error))
                 if error.of_store().is_some_and(StorageError::is_passing) =>
             {
-                tracing::warn!("reading again: {}", stdx::error::describe(&error));
+                tracing::warn!("retrying a read: {}", stdx::error::describe(&error));
             }
             other => return other,
         }
@@ -326,7 +326,7 @@ impl Worker for Service {
         let described = describe(request.part)?;
         let centers = centers_of(&request.centers, described.transform.dimension())?;
         let question: Question = serde_json::from_str(&request.question)
-            .map_err(|error| Status::invalid_argument(format!("the question: {error}")))?;
+            .map_err(|error| Status::invalid_argument(format!("the query is invalid: {error}")))?;
         if centers.is_empty() && question.is_about_centers() {
             return Err(Status::invalid_argument("there are no centroids"));
         }

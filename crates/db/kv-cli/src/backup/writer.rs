@@ -114,7 +114,7 @@ fn write(
     let copied = backup::copy(about, &mut chunks, &mut target).map_err(|error| match error {
         CopyError::Io(error) => unwritten(error),
         CopyError::Snapshot(error) => anyhow!(error).context("the node sent a damaged snapshot"),
-        CopyError::Longer => anyhow!("the node sent more than a snapshot"),
+        CopyError::Longer => anyhow!("the node sent trailing data after the snapshot"),
     })?;
     target.prepare()?;
     // Another backup may have taken the name meanwhile, and an upload would replace it.

@@ -45,11 +45,11 @@ impl Frontends {
             .transpose()?;
         let incoming = node
             .grpc_incoming()
-            .context("a node hands its connections out once")?;
+            .context("a gRPC listener is missing or was already taken")?;
         let (handle, metrics) = (node.handle(), GrpcMetrics::default());
         let grpc_address = node
             .listen_address()
-            .context("a serving node has a listener")?;
+            .context("a listen address is required to serve clients")?;
         let http_address = http.local_addr();
         let (stop, stopping) = watch::channel(false);
         let sources = Sources::new(

@@ -67,7 +67,7 @@ impl Survey {
         }
         if statuses.is_empty() {
             let error = failures.values().next().map_or_else(
-                || anyhow!(Hint::new("no node was named", "say --endpoint host:port")),
+                || anyhow!(Hint::new("no node was named", "pass --endpoint host:port")),
                 unanswered,
             );
             return Err(error.context("no node answers"));

@@ -33,7 +33,7 @@ where
 async fn end(mut pass: Pass) -> Status {
     let ended = pass.wait_for(Option::is_some).await;
     let refusal = ended.ok().and_then(|refusal| refusal.clone());
-    refusal.unwrap_or_else(|| Status::unavailable("the service ends"))
+    refusal.unwrap_or_else(|| Status::unavailable("the service is shutting down"))
 }
 
 /// The direction of a body.

@@ -257,7 +257,7 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
             let (name, answers) = take_intent(input)?;
             PartStep::Intend { name, answers }
         }
-        value => return Err(unknown("step of a part", value)),
+        value => return Err(unknown("step of a cross-shard transaction", value)),
     };
     Ok(Part { id, step })
 }

@@ -457,7 +457,7 @@ impl Monitor {
             return Err("no leader is known".to_owned());
         }
         if self.home.node().permissions.are_unheard_of() && self.home.is_left_behind() {
-            return Err("its disk is full or stalled, so it cannot confirm the users".to_owned());
+            return Err("its disk is full or stalled, so it cannot confirm its ACLs".to_owned());
         }
         match self.health().slots_unavailable() {
             slots if slots <= unavailable_max => Ok(()),

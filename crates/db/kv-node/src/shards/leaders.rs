@@ -61,7 +61,10 @@ impl Succession {
         if keeps_up {
             // If the transfer fails, this node remains the leader.
             if let Err(error) = handle.transfer(Some(next)).await {
-                tracing::info!("{next} doesn't lead {}: {error}", handle.replica.group);
+                tracing::info!(
+                    "could not make {next} the leader of {}: {error}",
+                    handle.replica.group
+                );
             }
         }
         true

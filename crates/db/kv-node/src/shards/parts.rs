@@ -97,7 +97,7 @@ impl ReplicaHandle {
                     let (handle, group) = (self.clone(), self.replica.group);
                     self.transport.spawn(async move {
                         if let Err(error) = release_part(&Across(&handle), group, &part).await {
-                            tracing::debug!("{group} keeps a read's locks: {}", describe(&error));
+                            tracing::debug!("{group}: read unlock failed: {}", describe(&error));
                         }
                     });
                 }

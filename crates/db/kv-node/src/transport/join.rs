@@ -198,7 +198,7 @@ pub(crate) async fn answer_ask(
         },
         PROMOTE if cluster == own_cluster => transport.owner().asked(Asked::Promote { node }).await,
         REPLACE if cluster == own_cluster && is_replaced => Err(AdminError::Refused {
-            reason: format!("{node} has another data directory by now").into(),
+            reason: format!("{node} now has a different data directory").into(),
         }),
         REPLACE if cluster == own_cluster => {
             let address = text;
@@ -213,7 +213,7 @@ pub(crate) async fn answer_ask(
         PROMOTE | HOME | REPLACE => Err(AdminError::Refused {
             reason: "this is another cluster".into(),
         }),
-        _ => return Err(FrameError::Malformed { what: "a question" }),
+        _ => return Err(FrameError::Malformed { what: "a request" }),
     };
     let (code, text) = match outcome {
         Ok(()) => (DONE, String::new()),

@@ -141,7 +141,7 @@ fn each_planted_bug_of_parallel_commits_is_found() {
             let why = found.unwrap_or_else(|| panic!("{planted:?} is not found in {SEEDS} seeds"));
             println!("{planted:?}: {why}");
             // A client's check must be what fails, not a timeout of the simulator.
-            assert!(!why.contains("came to rest"), "{planted:?}: {why}");
+            assert!(!why.contains("did not converge"), "{planted:?}: {why}");
         }
     }
 }

@@ -31,7 +31,7 @@ impl HubThread {
             return shared;
         }
         Self::spawn().unwrap_or_else(|error| {
-            tracing::warn!("cannot start the hub's thread, so it shares the clients': {error}");
+            tracing::warn!("cannot start the hub's thread, so it runs on client threads: {error}");
             shared
         })
     }
