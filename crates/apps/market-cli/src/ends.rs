@@ -1,4 +1,4 @@
-//! `kontiki market seller` and `kontiki market buyer`: the classic client programs.
+//! `kontiki market seller` and `kontiki market buyer`: clients of the `Market` gRPC service.
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};

@@ -61,10 +61,11 @@ pub(super) struct OrdersArgs {
     /// The last day in UTC; or a month or a year
     #[arg(long, value_name = "DATE")]
     to: Option<String>,
-    /// Only parts of orders that are unpaid, open, shipped, refunded or cancelled
+    /// Only sub-orders (one per seller) with this status: unpaid, open, shipped, refunded or
+    /// cancelled
     #[arg(long)]
     status: Option<String>,
-    /// Only this seller's parts of orders
+    /// Only this seller's sub-orders
     #[arg(long, value_name = "NAME")]
     seller: Option<String>,
 }

@@ -61,7 +61,7 @@ impl MarketArgs {
 
 #[derive(Debug, Subcommand)]
 enum MarketCommand {
-    /// Run a market server; prints `ready`, then one line per classic request.
+    /// Run a market server; prints `ready`, then one line per seller or buyer gRPC request.
     Serve(ServeArgs),
     /// Run a market with sample sellers, items and play money.
     Demo(DemoArgs),
@@ -75,9 +75,9 @@ enum MarketCommand {
     Export(goods::ExportArgs),
     /// Export the web shop's orders as CSV: one row per item, shipping charge and refund.
     Orders(goods::OrdersArgs),
-    /// Run a classic seller: one command, or interactively without one.
+    /// Act as a seller over gRPC: one command, or interactively without one.
     Seller(ends::SellerArgs),
-    /// Run a classic buyer: one command, or interactively without one.
+    /// Act as a buyer over gRPC: one command, or interactively without one.
     Buyer(ends::BuyerArgs),
     /// Print the ledger: every movement of goods and money.
     Log(LogArgs),

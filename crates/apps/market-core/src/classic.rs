@@ -1,4 +1,5 @@
-//! The boundary between the classic gRPC service and the web shop.
+//! The boundary between the classic gRPC service (the original course project's API) and the web
+//! shop.
 //!
 //! Both share one catalogue, but an item is bought and rated only where it was listed. A classic
 //! buyer has no payment method, delivery address or proof of purchase, which the shop requires. A

@@ -1,4 +1,4 @@
-//! Variants, SKUs and own categories of items.
+//! Variants, SKUs and custom categories of items.
 //!
 //! Each variant is an [`Item`] with its own price, stock and ledger entries, named like
 //! `Linen Shirt - M`. Its [`Listing`] says that `M` is an option, which makes it a variant of the

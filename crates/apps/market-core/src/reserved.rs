@@ -1,4 +1,4 @@
-//! Notifies wishers when a fully reserved item becomes available again.
+//! Notifies buyers when a fully reserved item on their wish list becomes available again.
 //!
 //! A hold expires without any transaction, so nothing would trigger the notification. Each write
 //! that leaves all of an item's stock held therefore also writes a [`Reserved`] marker. Servers

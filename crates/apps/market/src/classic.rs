@@ -1,4 +1,5 @@
-//! The classic gRPC service, implemented on the market's rules.
+//! The classic gRPC service (the original course project's API for sellers and buyers), implemented
+//! on the market's rules.
 
 use core::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `kontiki mud classic`: the course's game.
+//! `kontiki mud classic`: the coin-mining game of CMU 15-440, project 3.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use mud::proto::{PlayRequest, PlayResponse};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Play the course's game against any actor of a geo store.
+/// Play the coin-mining game of CMU 15-440 (project 3) on any actor of a geo store.
 ///
 ///   kontiki geo serve --port 6000
 ///   kontiki mud classic 127.0.0.1:6001

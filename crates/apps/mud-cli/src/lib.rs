@@ -1,4 +1,4 @@
-//! `kontiki mud`: the multiplayer text game, its clients, and the course's game.
+//! `kontiki mud`: the multiplayer text game, its clients, and the CMU 15-440 coin-mining game.
 
 mod classic;
 mod play;

@@ -1,4 +1,4 @@
-//! The rules of the course's game: hardware, levels and odds.
+//! The rules of the CMU 15-440 coin-mining game: hardware, levels and odds.
 
 use core::fmt;
 use core::time::Duration;

@@ -1,8 +1,8 @@
 //! The text game as a pure state machine, without I/O or a clock.
 //!
 //! [`Game`] takes players' input and returns their output, the writes to store, and requests for
-//! coins and accounts. [`World`] is a parsed world file. [`classic`] has the rules of the course's
-//! game, which are also the defaults for world files.
+//! coins and accounts. [`World`] is a parsed world file. [`classic`] has the rules of the CMU
+//! 15-440 coin-mining game, which are also the defaults for world files.
 
 pub mod classic;
 pub mod commands;

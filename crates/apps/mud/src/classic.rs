@@ -1,4 +1,5 @@
-//! The course's game, as a gRPC service on every actor of a geo store. The rules run on the server.
+//! The CMU 15-440 coin-mining game, as a gRPC service on every actor of a geo store. The rules run
+//! on the server.
 //!
 //! Coins are an account of the store, so concurrent writes in two regions lose none; computers and
 //! problem steps are counters. All keys have a reserved prefix that clients cannot write to.

@@ -1,8 +1,8 @@
 //! The text game as a service.
 //!
 //! [`Server`] runs `mud-core` on an embedded geo store, for telnet clients and browsers.
-//! [`Classic`] is the course's game, as a service on the actors of any geo store. `docs/game/mud.md` is
-//! the manual.
+//! [`Classic`] is the CMU 15-440 coin-mining game, as a service on the actors of any geo store.
+//! `docs/game/mud.md` is the manual.
 
 mod accounts;
 pub mod ansi;

@@ -1,4 +1,4 @@
-//! Printing that cannot end a command halfway.
+//! Printing that does not panic on a write error.
 //!
 //! `println!` panics if its stream is closed or full. That would stop a server whose log reader has
 //! gone, skip a command's cleanup, and replace its exit code.

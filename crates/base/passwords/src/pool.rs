@@ -1,6 +1,6 @@
 //! Password hashing and verification, on dedicated threads.
 //!
-//! A verification takes about 20 ms of CPU time, so right passwords are cached (`proofs`). Every
+//! A verification takes about 20 ms of CPU time, so verified passwords are cached (`proofs`). Every
 //! attempt, cached or not, passes the rate limiter ([`Throttle`]) first. There are two queues:
 //! senders without a recent failure are served before the others.
 

@@ -1,4 +1,4 @@
-//! Times iterations on made-up blobs: `iterate [ROWS DIMENSION K ITERATIONS SPREAD ISA]`.
+//! Times iterations on synthetic blobs: `iterate [ROWS DIMENSION K ITERATIONS SPREAD ISA]`.
 //!
 //! One thread. `SPREAD` is the standard deviation of a blob in a box of side 20: 1 gives blobs
 //! that lie apart, 5 ones that overlap, 1000 hardly any structure at all.

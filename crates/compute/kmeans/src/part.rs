@@ -1,6 +1,6 @@
 //! One partition of the points and all operations on it: a mapper's work, without the RPC layer.
 //!
-//! Every answer depends only on the points and the question. State kept between questions is a
+//! Every result depends only on the points and the query. State kept between queries is a
 //! cache.
 
 use std::collections::BinaryHeap;

@@ -16,7 +16,7 @@ use crate::error::Hint;
 use crate::fence::FENCE;
 use crate::secret;
 
-/// Which cluster is asked, and for how long.
+/// Connection flags: endpoints, timeout, credentials and TLS.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClientArgs {
     /// gRPC addresses of one or more nodes of the cluster

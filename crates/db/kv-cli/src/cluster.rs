@@ -76,7 +76,7 @@ pub(crate) enum Policy {
     Off,
     /// A new leader waits until every old lease has expired
     WaitOut,
-    /// The log is the lease: a new leader serves most reads at once
+    /// Each committed entry renews the lease; a new leader serves most reads at once
     Log,
     /// As `log`, and followers serve reads too: writes wait for them
     Everywhere,

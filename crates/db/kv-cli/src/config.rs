@@ -40,8 +40,9 @@ pub(crate) struct Settings {
     /// With --join: stay a non-voting read replica, for a zone that writes should not wait for
     #[arg(long, env = "KONTIKI_LEARNER", num_args = 0..=1, default_missing_value = "true", value_parser = BoolishValueParser::new(), value_name = "BOOL")]
     learner: Option<bool>,
-    /// The highest feature level that this node agrees to. Hold one node at the cluster's current
-    /// level to keep an upgrade reversible [default: the newest]
+    /// The highest feature level (version of the log, peer protocol and storage formats) that this
+    /// node lets the cluster enable. Hold one node at the cluster's current level to keep an
+    /// upgrade reversible [default: the newest]
     #[arg(long, env = "KONTIKI_MAX_FEATURE_LEVEL", value_name = "LEVEL")]
     max_feature_level: Option<u32>,
     /// The cluster's name, the same on all founding members: nodes of clusters with different
@@ -132,7 +133,7 @@ pub(crate) struct Settings {
     /// replays [default: 256 MiB]
     #[arg(long, env = "KONTIKI_CHECKPOINT_LOG", value_name = "SIZE")]
     checkpoint_log: Option<ByteSize>,
-    /// Changed data after which the storage engine is checkpointed [default: 64 MiB]
+    /// Checkpoint the storage engine after this much data has changed [default: 64 MiB]
     #[arg(long, env = "KONTIKI_CHECKPOINT_DIRTY", value_name = "SIZE")]
     checkpoint_dirty: Option<ByteSize>,
     /// Log retained per group, so that lagging nodes need no snapshot [default: 64 MiB]

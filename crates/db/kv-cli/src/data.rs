@@ -104,7 +104,7 @@ fn expire_after(seconds: f64) -> Result<Expiry> {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AppendArgs {
     key: String,
-    /// The bytes to append; `-` reads it from standard input
+    /// The bytes to append; `-` reads them from standard input
     #[arg(allow_hyphen_values = true)]
     value: String,
     #[command(flatten)]

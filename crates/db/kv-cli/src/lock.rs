@@ -51,9 +51,9 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// the command ends or TTL after this process dies. If the lock is lost, because this process was
 /// paused or partitioned for that long, the command is terminated.
 ///
-/// The command finds the lock's token in `KONTIKI_LOCK_TOKEN` and, as NAME:TOKEN, in `KONTIKI_FENCE`, which
-/// `kontiki put` and the other commands that write take from there: the store refuses them once the lock
-/// is lost.
+/// The command gets the fencing token in `KONTIKI_LOCK_TOKEN` and, as NAME:TOKEN, in
+/// `KONTIKI_FENCE`. `kontiki put` and the other write commands read `KONTIKI_FENCE`, so their
+/// writes are rejected once the lock is lost.
 ///
 /// The exit code is the command's; 124 if the lock was not free in time, 125 if it was lost or on
 /// another error, 126 or 127 if the command cannot be run or found. Without a command, prints the

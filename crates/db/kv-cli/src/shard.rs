@@ -108,8 +108,10 @@ enum Command {
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Move a node's replicas, except those of groups 0 and 1, to other nodes, before `kontiki member
-    /// remove`.
+    /// Move a node's replicas to other nodes, before `kontiki member remove`.
+    ///
+    /// Groups 0 (shard configuration) and 1 (membership, users, locks and its share of the slots)
+    /// have a replica on every node, so they are not moved.
     Drain {
         #[command(flatten)]
         drain: DrainArgs,
@@ -123,7 +125,7 @@ enum Command {
     },
 }
 
-/// A change that is only looked at.
+/// A change to preview in a dry run.
 #[derive(Clone, Debug, Subcommand)]
 enum Planned {
     /// Add a group
@@ -137,7 +139,10 @@ enum Planned {
     Move(MoveArgs),
     /// Spread the slots evenly over the groups; the same as no command
     Balance(BalanceArgs),
-    /// Move a node's replicas, except those of groups 0 and 1, to other nodes
+    /// Move a node's replicas to other nodes
+    ///
+    /// Groups 0 (shard configuration) and 1 (membership, users, locks and its share of the slots)
+    /// have a replica on every node, so they are not moved.
     Drain(DrainArgs),
 }
 

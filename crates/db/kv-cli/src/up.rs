@@ -43,8 +43,8 @@ const EVENTS_MAX: usize = 64;
 
 /// Runs a cluster of processes on this machine.
 ///
-/// Node i, counted from 0, listens on each port + i. The data stays: the same command
-/// starts the same cluster again. Ctrl-C stops it.
+/// Node i, counted from 0, listens on each port + i. Data is persistent: the same command starts
+/// the same cluster again. Ctrl-C stops it.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct UpArgs {
     /// Number of nodes, up to 9; three survive the loss of one [default: 3, or what the directory

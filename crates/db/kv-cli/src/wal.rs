@@ -33,8 +33,8 @@ enum Look {
     },
     /// Verify the log as at startup, and print a summary or the position of the damage.
     ///
-    /// Nothing is locked or changed. It takes as much memory as the log is long. Exit code 0: the
-    /// log is intact; 2: it is not.
+    /// Nothing is locked or changed. It needs memory equal to the log's size. Exit code 0: the log
+    /// is intact; 2: it is not.
     Check {
         /// A node's data directory, or the log's directory in it.
         dir: PathBuf,

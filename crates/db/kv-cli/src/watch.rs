@@ -33,8 +33,9 @@ pub(crate) struct WatchArgs {
     /// cluster, one per group: 1:1207,2:88
     #[arg(long, value_name = "REVISION")]
     from: Option<Start>,
-    /// The origin that --json printed with that revision. The watch fails if the cluster has been
-    /// replaced since, for example by one restored from a backup
+    /// The `origin` field that --json printed with that revision, which identifies the cluster's
+    /// history. The watch fails if the cluster has been replaced since, for example by one restored
+    /// from a backup
     #[arg(long, requires = "from")]
     origin: Option<Origin>,
     /// Print one JSON object per line: revision, origin, type, key, value. In a sharded cluster also the

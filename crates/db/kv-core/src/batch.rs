@@ -10,7 +10,8 @@
 //! forwarded replies version u8 | count u32 LE | replies ..
 //! ```
 //!
-//! Only an entry that changes the calendar carries one; see [`crate::time`].
+//! The *count* is monotonic cluster time, and the *calendar* its offset to wall-clock time. Only an
+//! entry that changes that offset carries it; see [`crate::time`].
 //!
 //! A malformed command in a *committed* entry is fatal for a replica: it cannot be skipped, because
 //! other replicas may understand it. Batches are therefore validated on receipt

@@ -13,7 +13,8 @@
 //! sealed, a system record ([`decision_record`]) decides whether all get `End` or `Abandon`.
 //!
 //! **Time.** Each key has the same remaining TTL at the start of the restore as it had at the
-//! backup. Hash fields keep their dates, which are stored inside pages: see [`copy_records`].
+//! backup. Hash fields keep their absolute expiry times, which are stored inside pages: see
+//! [`copy_records`].
 //!
 //! **Versions** never decrease. If the cluster had keys before, all restored versions are raised
 //! above theirs. In a new cluster they are unchanged.

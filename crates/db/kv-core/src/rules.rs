@@ -1,4 +1,4 @@
-//! The versions of the rules that log entries follow.
+//! Versions of the state machine's semantics. Each log entry names the one that applies to it.
 
 /// The first byte of an entry: the version of the rules that its commands follow.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -17,17 +17,18 @@
 //! ```
 //!
 //! At most one group serves a slot, because the driver keeps this order: the configuration marks
-//! the migration as passing; the source freezes the slots; the target applies the last records,
-//! `Seal` and `Take` in one entry; the configuration names the new owner; the source drops its
-//! records. After a failure the target's log decides, by whether `Take` or `Drop` came first.
+//! the migration as *passing* (cutover has begun); the source freezes the slots; the target applies
+//! the last records, `Seal` and `Take` in one entry; the configuration names the new owner; the
+//! source drops its records. After a failure the target's log decides, by whether `Take` or `Drop`
+//! came first.
 //!
 //! **Two-phase commit.** A cross-shard transaction has one [`Part`] per group. `Hold` or `Prepare`
 //! locks the part's keys; other commands on them get [`crate::ReplyError::Held`]. One slot records
 //! the decision (`Decide`), exactly once. `Finish` then commits or aborts the part.
 //!
 //! In a *parallel commit*, the slot of every part has such a write-once record, and `Commit` writes
-//! it and runs the part in one step. The transaction is committed if any record says so, and
-//! aborted once all of them say that. Its id lists the slots: see [`parallel_id`].
+//! it and runs the part in one step. The transaction is committed if any record says commit, and
+//! aborted once all of them say abort. Its id lists the slots: see [`parallel_id`].
 //!
 //! **Write barrier.** A backup needs an instant at which no group writes. Each group first stops
 //! admitting transactions until it has none (`Settle`), then stops writing (`Stand`) until

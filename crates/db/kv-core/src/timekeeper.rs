@@ -1,4 +1,5 @@
-//! Tracks cluster time between entries, and chooses the leader's timestamps.
+//! Tracks cluster time between entries, and chooses the leader's timestamps. Cluster time is a
+//! monotonic *count* of milliseconds and a *calendar*, its offset to wall-clock time.
 //!
 //! Nodes exchange clock readings when they connect and every second. From these and its own clocks,
 //! each node derives:

@@ -1,4 +1,4 @@
-//! The commands for a part of the source, and what cannot be imported of it.
+//! The commands that import a part of the source, and the items that cannot be imported.
 
 use crate::request::Request;
 

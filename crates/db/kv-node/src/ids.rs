@@ -1,4 +1,5 @@
-//! The home group's id, and random numbers for other ids.
+//! The id of the home group (group 1, which stores membership, users and locks), and random numbers
+//! for other ids.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};

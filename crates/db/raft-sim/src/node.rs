@@ -1,8 +1,8 @@
 //! One simulated machine around the [`Group`] that real nodes run: a disk, a network, a clock.
 //!
-//! Each input is followed by a turn. Work that takes time on a real machine (applying, reading from
-//! disk, transferring snapshots) may be delayed at random, so that the group also sees late
-//! completions.
+//! Each input is followed by a *turn*: one iteration of the driver's loop. Work that takes time on
+//! a real machine (applying, reading from disk, transferring snapshots) may be delayed at random,
+//! so that the group also sees late completions.
 
 mod disk_space;
 mod heartbeat;

@@ -1,7 +1,8 @@
 //! Keeps leadership away from nodes with an unhealthy disk.
 //!
 //! There are two cases. If a write stalls, the core detects it, transfers leadership and does not
-//! campaign (trap 17). If the disk is full or slow, the driver reports it ([`Raft::set_disk_fit`]).
+//! campaign (trap 17 in `TRAPS.md`). If the disk is full or slow, the driver reports it
+//! ([`Raft::set_disk_fit`]).
 //!
 //! In the second case the node may still lead, since it can serve reads, but it must not beat a
 //! healthier node. It skips the first election timeout. At the second, it requests pre-votes while

@@ -4,7 +4,7 @@
 //! 9.6). They change no state, so a node that returns from a partition cannot depose a healthy
 //! leader with an inflated term. Only with a majority of pre-votes does it start a term and request
 //! real votes. Check-quorum is the counterpart: a leader that hears no quorum steps down, because
-//! its followers ignore all candidates while they hear it (traps 9, 10, 22).
+//! its followers ignore all candidates while they hear it (traps 9, 10, 22 in `TRAPS.md`).
 //!
 //! A node votes for any candidate whose log is up to date, even if its own membership contains
 //! neither the candidate nor itself, because that membership may be stale (trap 5).

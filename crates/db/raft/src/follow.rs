@@ -3,7 +3,7 @@
 //! An append is accepted if the preceding entry matches (paper, section 5.3), and only then are
 //! conflicting entries truncated. The follower tracks the highest index verified against this
 //! term's leader. Its commit index never passes that index, because the leader's commit index says
-//! nothing about unverified entries (trap 1).
+//! nothing about unverified entries (trap 1 in `TRAPS.md`).
 //!
 //! An acknowledgement waits until the entries are durable, unless they already are. A heartbeat is
 //! therefore answered immediately, even while the disk is busy.

@@ -6,7 +6,7 @@
 //! last, no other node can be elected or acknowledge a write, so the leader's applied state is
 //! current.
 //!
-//! Hazards and their handling:
+//! Hazards and their handling (trap numbers refer to `TRAPS.md`):
 //! * Clock drift: both durations are shortened by the allowed drift.
 //! * Different configurations (trap 15): the follower's reply carries the duration of its promise.
 //! * A crash loses the promise (trap 11): after starting, a node refuses all votes for as long as

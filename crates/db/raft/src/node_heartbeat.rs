@@ -5,7 +5,7 @@
 //! the number of groups.
 //!
 //! ```text
-//! life u64 | group u64, term u64 ..      little-endian
+//! incarnation u64 | group u64, term u64 ..      little-endian
 //! ```
 
 use core::time::Duration;

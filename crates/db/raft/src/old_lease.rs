@@ -7,10 +7,10 @@
 //!   ([`LeaseClaim::inherit`]), and its voters record that.
 //!
 //! Both are recorded as one expiry time on the node's own clock, the latest that it was ever told:
-//! of three leaders in quick succession, the third must also wait for the first (trap 14). Every
-//! vote carries the remainder. The majorities of the earlier and the later leader intersect, so
-//! some voter reports it. The remainder is sent as a duration and counted from its arrival, so
-//! clocks are never compared, and message delay only lengthens the wait.
+//! of three leaders in quick succession, the third must also wait for the first (trap 14 in
+//! `TRAPS.md`). Every vote carries the remainder. The majorities of the earlier and the later
+//! leader intersect, so some voter reports it. The remainder is sent as a duration and counted from
+//! its arrival, so clocks are never compared, and message delay only lengthens the wait.
 //!
 //! A restart loses the record. Votes then assume the longest lease that the candidate knows,
 //! counted from the node's start (trap 11).

@@ -7,7 +7,7 @@
 //!
 //! Writes complete in order. Truncation clips every in-flight write when it happens, not when the
 //! completion arrives. So an entry that was written, overwritten and appended again (the ABA race,
-//! trap 7) counts only once its *last* write completes.
+//! trap 7 in `TRAPS.md`) counts only once its *last* write completes.
 
 use core::time::Duration;
 use std::collections::VecDeque;

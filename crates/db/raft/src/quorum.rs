@@ -4,8 +4,8 @@
 //! leases and check-quorum. Groups are small, so the values stay on the stack. A joint
 //! configuration takes the lower result of its two halves.
 //!
-//! Optimized versions of this have committed without a quorum (trap 8), so debug builds check every
-//! result against a naive count.
+//! Optimized versions of this have committed without a quorum (trap 8 in `TRAPS.md`), so debug
+//! builds check every result against a naive count.
 
 use stdx::NodeId;
 

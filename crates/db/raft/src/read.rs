@@ -8,8 +8,8 @@
 //! a read index too, and the read completes with whichever comes first.
 //!
 //! Two conditions are easy to miss:
-//! * A leader knows the commit index only once an entry of its own term has committed (trap 2).
-//!   Reads wait for that.
+//! * A leader knows the commit index only once an entry of its own term has committed (trap 2 in
+//!   `TRAPS.md`). Reads wait for that.
 //! * Lease reads serve the leader's *applied* state, but a follower that knows the commit index may
 //!   have applied and served more. So a lease is valid only once all committed entries are applied
 //!   ([`Raft::read_floor`]).

@@ -3,7 +3,7 @@
 //! A membership takes effect when it is appended. Three rules prevent disjoint majorities:
 //!
 //! * A leader starts a change only after committing an entry of its own term. Otherwise it could
-//!   overtake a change that it does not know (Ongaro's bug of 2015, trap 3).
+//!   overtake a change that it does not know (Ongaro's bug of 2015, trap 3 in `TRAPS.md`).
 //! * The previous change must be committed, and its joint configuration left.
 //! * Voter changes use a joint configuration, which the leader leaves automatically.
 //!

@@ -5,7 +5,8 @@
 //! all followers share the same slice of the log.
 //!
 //! An entry of the leader's own term commits when it is durable on a quorum, in which the leader's
-//! disk counts like any other (paper, figure 8; trap 1). Earlier entries commit with it.
+//! disk counts like any other (paper, figure 8; trap 1 in `TRAPS.md`). Earlier entries commit with
+//! it.
 
 use core::time::Duration;
 use std::collections::VecDeque;

@@ -5,7 +5,7 @@
 //! from their lease promise. A ticket can be used at any time until a newer term begins, so the
 //! lease is void from the start of the transfer. If the target does not take over in time, every
 //! later message revokes the ticket, and only followers that answer such a message count toward a
-//! new lease (trap 13).
+//! new lease (trap 13 in `TRAPS.md`).
 //!
 //! Read leases are revoked first. If a holder does not confirm that within half of the transfer's
 //! time, the transfer goes ahead, and the target waits for the lease as after a crash.

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! version u8    | number u64 | last migration u64
-//! groups u32    | each: group u64, active u8, nodes; with CHANGED its founders and the nodes before
+//! groups u32    | each: group u64, active u8, nodes; with CHANGED its initial and previous nodes
 //! holders u32   | each: group u64, its assigned slots, its current slots
-//! migrations u32| each: id u64, slots, from u64, to u64; with PASSING whether it passes, u8
-//! with SIZED    | fewest groups u32, most u32, a full one's requests a second u64, its bytes u64
-//! with EMPTY    | the newcomers, and the nodes that are drained
+//! migrations u32| each: id u64, slots, from u64, to u64; with PASSING whether cutover began, u8
+//! with SIZED    | min groups u32, max groups u32, a group's capacity: requests/s u64, bytes u64
+//! with EMPTY    | new nodes that await replicas, and drained nodes
 //! with TARGETS  | groups u32, each: group u64, the replicas that it should have u32
 //! nodes         | count u32, each u64
 //! ```

@@ -8,10 +8,10 @@
 //! configuration  migrating ---------------- passing ----------------------- owned by the target
 //! ```
 //!
-//! Until the slots are *passing*, a successor aborts the migration simply by updating the
-//! configuration. After that, the target's log decides: either the entry that takes the slots comes
-//! first, or one that drops them and prevents any later take. The slots are thus unavailable for
-//! two commits, one in each group, and the configuration is updated afterwards.
+//! Until cutover begins (the state *passing*), a new leader aborts the migration simply by updating
+//! the configuration. After that, the target's log decides: either the entry that takes the slots
+//! comes first, or one that drops them and prevents any later take. The slots are thus unavailable
+//! for two commits, one in each group, and the configuration is updated afterwards.
 
 use std::collections::BTreeSet;
 

@@ -19,7 +19,7 @@
 //! | [`run_model`] | send every data command in every way, and check each reply and each error |
 //! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |
 //!
-//! A [`Story`] does what a test tells it: `tests/SCENARIOS.md` has a list.
+//! A [`Story`] runs a scripted scenario: `tests/SCENARIOS.md` has a list.
 
 mod abandoned;
 mod bank;

@@ -1,4 +1,5 @@
-//! A region's process in the simulated world: its actors on a stage, its disk, its network.
+//! A region's process in the simulated world: its deterministically scheduled actors, disk and
+//! network.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

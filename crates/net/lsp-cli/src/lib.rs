@@ -23,7 +23,7 @@ use lsp::{Client, Config, ConnectError, KEY_BYTES, Protocol, PublicKey, Server, 
 /// Send and receive messages over UDP: in order, exactly once, with failure detection
 ///
 /// The Live Sequence Protocol carries messages over UDP. These commands work with any
-/// implementation of the original course's protocol; with each other they use version 2,
+/// implementation of version 1, from CMU 15-440; with each other they use version 2,
 /// which is encrypted and faster. Try it:
 ///
 ///   kontiki lsp echo                          # in one terminal
@@ -96,7 +96,7 @@ struct ProtocolArgs {
     /// Protocol version
     #[arg(long, value_enum, default_value_t)]
     protocol: Spoken,
-    /// Use the original course's timing: a window of one, retransmission only at epoch boundaries
+    /// Use the CMU 15-440 timing: a window of one, retransmission only at epoch boundaries
     #[arg(long)]
     original: bool,
     /// Epoch length: the heartbeat interval

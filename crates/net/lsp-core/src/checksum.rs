@@ -1,4 +1,4 @@
-//! The original's checksum, including its lost carry.
+//! The checksum of the original CMU 15-440 implementation, including its lost carry.
 //!
 //! It is meant to be the Internet checksum (a 16-bit one's complement sum) of connection id,
 //! sequence number, size and payload. But the two halves of each *number* are added in 16-bit

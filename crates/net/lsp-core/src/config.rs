@@ -1,4 +1,4 @@
-//! Protocol configuration: the original's five parameters, and Kontiki's additions.
+//! Protocol configuration: the five parameters of CMU 15-440, and Kontiki's additions.
 //!
 //! The default follows the specification exactly: its timing, one Ack per message, and
 //! retransmissions only at epochs. [`Config::adaptive`] enables optimizations that a peer sees only

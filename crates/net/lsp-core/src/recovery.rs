@@ -2,7 +2,7 @@
 //!
 //! Version 1 acknowledges each message, which amounts to selective acknowledgement, and a peer
 //! accepts any retransmission at any time. So QUIC's sender-side algorithms (RFC 9002) work with an
-//! unmodified original, which sees only duplicates and a faster flow.
+//! unmodified CMU 15-440 peer, which sees only duplicates and a faster flow.
 //!
 //! * A message is **lost** once a message sent three transmissions later is acknowledged, or once
 //!   any later one is and 9/8 of an RTT has passed. The threshold grows when a duplicate Ack

@@ -1,5 +1,5 @@
 //! A simulated network in virtual time: one server, any number of clients, and all the faults of
-//! the original's test harness.
+//! the original CMU 15-440 test harness.
 //!
 //! Time jumps to the next arrival, timer or scheduled wake-up. As in the original, faults apply per
 //! side when a datagram is *written*: drops, delays of 500 ms, truncated, extended or corrupted

@@ -11,7 +11,7 @@
 //! * [`template::Template`] builds headers and whole blocks from a Bitcoin node's reply to
 //!   `getblocktemplate`.
 //!
-//! The course's original clients and miners work with this server, and these clients and workers
+//! The original CMU 15-440 clients and miners work with this server, and these clients and workers
 //! with an original server: see `miner_core::Message`.
 //!
 //! # Trade-offs

@@ -1,4 +1,5 @@
-//! The geo store as processes: released directories, lost data, retries, monitoring and TLS.
+//! The geo store as processes: data directories of earlier releases, lost data, retries, monitoring
+//! and TLS.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

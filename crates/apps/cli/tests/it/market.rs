@@ -1,5 +1,5 @@
-//! `kontiki market` as real processes: the original's programs, a server that is killed, and a client in
-//! Python.
+//! `kontiki market` as real processes: the gRPC seller and buyer, a server that is killed, and a
+//! client in Python.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! `kontiki miner` as real processes: what the original course's client and miner tests look
-//! for, and a server that is killed in the middle of a job.
+//! `kontiki miner` as real processes: the client and miner test scenarios of CMU 15-440, and a
+//! server that is killed in the middle of a job.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;

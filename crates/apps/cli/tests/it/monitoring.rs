@@ -1,4 +1,4 @@
-//! The metrics, alert rules and dashboard, as Prometheus's `promtool` judges them.
+//! The metrics, alert rules and dashboard, validated with Prometheus's `promtool`.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

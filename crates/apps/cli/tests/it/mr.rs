@@ -1,4 +1,4 @@
-//! Coordinators that share a cluster of nodes: one leads, the other stands by.
+//! MapReduce coordinators that share a database cluster: one leads, the other stands by.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What services store is private to their system user, whatever the umask.
+//! Each service's files are private to its system user, whatever the umask.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

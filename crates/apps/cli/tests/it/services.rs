@@ -1,4 +1,4 @@
-//! Every long-running command has the same operational surface.
+//! Every long-running command handles configuration, metrics, logs and SIGTERM the same way.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

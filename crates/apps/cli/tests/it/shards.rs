@@ -1,4 +1,5 @@
-//! Several groups on real processes: slots move while nodes are killed, and each request takes effect once.
+//! Sharding on real processes: slots migrate while nodes are killed, and each request takes effect
+//! once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The shop on the web in a real browser.
+//! The web shop in a real browser.
 
 use crate::chromium::Chromium;
 use crate::market::{Process, free_address, kontiki};

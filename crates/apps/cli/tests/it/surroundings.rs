@@ -1,4 +1,4 @@
-//! Commands whose surroundings fail: closed or full output streams, `nohup`, and leftover files.
+//! Commands in a faulty environment: closed or full output streams, `nohup`, and leftover files.
 
 use std::fs::File;
 use std::net::TcpStream;

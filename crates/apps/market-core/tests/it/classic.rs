@@ -1,4 +1,4 @@
-//! The original's rules.
+//! The rules of the gRPC service for sellers and buyers.
 
 use market_core::goods::{Change, Item, Shelf, sell, update, withdraw};
 use market_core::notice::{Inbox, News, whose};

@@ -1,7 +1,7 @@
 //! Runs a POST to its end even if the browser disconnects.
 //!
-//! The HTTP server drops the handler of a closed connection. A change of several transactions, such
-//! as a password reset, would stop halfway at a second click or a reload.
+//! The HTTP server drops the handler of a closed connection. A change that spans several
+//! transactions, such as a password reset, would stop halfway at a second click or a reload.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Every call of the original, and what it refuses.
+//! Every RPC of `kontiki.market.classic.v1.Market`, and its errors.
 
 use market::client::REQUEST_KEY;
 use market_proto::classic::v1 as pb;

@@ -1,4 +1,4 @@
-//! A market server over real sockets: the original's calls, and clients that are called back.
+//! A market server over real sockets: the seller and buyer RPCs, and client callbacks.
 #![expect(
     clippy::unwrap_used,
     reason = "tests: helpers are not recognised as such"

@@ -1,4 +1,4 @@
-//! The shop on the web, as a browser without scripts uses it.
+//! The web shop, used without JavaScript.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The course's game: all its features, and regression tests for the original's bugs.
+//! The CMU 15-440 game: all its features, and regression tests for the original's bugs.
 
 use std::sync::Arc;
 use std::time::Duration;

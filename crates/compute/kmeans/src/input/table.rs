@@ -1,8 +1,9 @@
 //! Points from the table reader that MapReduce jobs use.
 //!
-//! It takes all inputs as one table whenever they need what only it has: JSON Lines, Hive partition
-//! columns, or a job's output, whose header is in its first file alone. Other CSV and Parquet files
-//! go through the readers beside this one, which parse numbers without building rows.
+//! It reads all inputs as one table if they include something that only it supports: JSON Lines,
+//! Hive partition columns, or a job's output, whose header is in its first file alone. Other CSV
+//! and Parquet files go through the readers beside this one, which parse numbers without building
+//! rows.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The distance of every row from its nearest centre, for seeding and for single questions.
+//! The distance of every row from its nearest centre, for seeding and for one-off queries.
 //!
 //! Seeding only appends centres, so the distances are cached and just the new centres are scanned.
 //! Any other change of the centres invalidates the cache.

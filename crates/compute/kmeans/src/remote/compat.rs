@@ -1,4 +1,4 @@
-//! The layout of the original's files.
+//! The file layout of `--compat-dir`, as in the original course project.
 
 use std::fs;
 use std::io::{ErrorKind, Result};

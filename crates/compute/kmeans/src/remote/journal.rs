@@ -1,4 +1,4 @@
-//! The original's `dump.txt`: every call, every answer, the centroids after every iteration.
+//! `dump.txt` in `--compat-dir`: every RPC and reply, and the centroids after every iteration.
 
 use std::fmt::Write as _;
 use std::fs::File;

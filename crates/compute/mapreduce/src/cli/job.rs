@@ -86,10 +86,10 @@ struct LimitArgs {
     /// Skip up to N records that cannot be decoded, or on which a built-in or Rust job fails twice
     #[arg(long, default_value_t = 0, value_name = "N")]
     skip_bad_records: u32,
-    /// Fail the job after N errors of its code in one task
+    /// Fail the job after N user-code errors in one task
     #[arg(long, default_value_t = 4, value_name = "N")]
     max_failures: u32,
-    /// Fail the job after N other failures in one task
+    /// Fail the job after N failures outside user code in one task
     #[arg(long, default_value_t = 16, value_name = "N")]
     max_worker_failures: u32,
     /// Fraction of tasks (0 to 1) to rerun on another worker to check determinism

@@ -1,5 +1,5 @@
-//! The work in a job's output store when the job ends. It runs beside the event loop, because that
-//! store may not answer.
+//! Finalization and cleanup in a job's output store when the job ends. It runs outside the event
+//! loop, because that store may be unresponsive.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The leader advances cluster time, to expire keys and to correct the calendar.
+//! The leader advances cluster time, to expire keys and to correct its offset to wall-clock time.
 
 use core::time::Duration;
 

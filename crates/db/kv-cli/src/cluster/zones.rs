@@ -20,7 +20,7 @@ pub(super) struct ZonesArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum ZonesChange {
-    /// Place leaders in these zones, in order of preference; without any, anywhere.
+    /// Place leaders in these zones, in order of preference. An empty list allows any zone.
     Prefer {
         /// Zone names, as given to the nodes with `--zone`.
         #[arg(value_delimiter = ',', value_name = "NAME,..")]

@@ -2,7 +2,8 @@
 //!
 //! The allocator releases free memory only in the course of allocating, so an idle node would keep
 //! its peak size. And with transparent huge pages, Linux refills what was released in the
-//! background. They save CPU time while the heap grows, so they are forbidden only in between.
+//! background. Huge pages save CPU time while the heap grows, so they are disabled only between
+//! bursts.
 
 use core::pin::pin;
 use core::time::Duration;

@@ -27,8 +27,8 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Watch throughput, latency, leaders, lag and problems.
 ///
-/// In a terminal it refreshes until `q` is pressed; the arrow keys scroll. Into a pipe or a file it
-/// prints one report after --interval, with the exit code of `kontiki status`.
+/// In a terminal it refreshes until `q` is pressed; the arrow keys scroll. If output is a pipe or a
+/// file, it prints one report after --interval, with the exit code of `kontiki status`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TopArgs {
     /// The time between reports, over which rates and latencies are measured

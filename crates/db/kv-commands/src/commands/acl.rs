@@ -1,4 +1,4 @@
-//! The rows of `ACL`.
+//! The command table's rows for `ACL`.
 
 use crate::flags::Flags;
 use crate::spec::{Control, Spec};

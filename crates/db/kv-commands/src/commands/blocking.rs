@@ -1,4 +1,5 @@
-//! The rows of the blocking pops. Their handlers never wait: see `push_core::BlockingCommand`.
+//! The command table's rows for the blocking pops. Their handlers never wait: see
+//! `push_core::BlockingCommand`.
 
 use crate::call::call;
 use crate::flags::Flags;

@@ -1,4 +1,4 @@
-//! The rows of `CLUSTER`.
+//! The command table's rows for `CLUSTER`.
 
 use super::keys::{count_keys_in_slot, keys_in_slot};
 use crate::flags::Flags;

@@ -1,4 +1,4 @@
-//! The rows of the commands that concern a connection.
+//! The command table's rows for the commands that concern a connection.
 
 use crate::flags::Flags;
 use crate::spec::{Control, Spec};

@@ -1,4 +1,4 @@
-//! The rows of pub/sub and of `MONITOR`. The frontend has their functions.
+//! The command table's rows for pub/sub and `MONITOR`. The frontend implements them.
 
 use crate::flags::Flags;
 use crate::spec::Spec;

@@ -1,4 +1,5 @@
-//! The rows of `EVAL`, `FCALL`, `SCRIPT` and `FUNCTION`. The frontend's executor runs them.
+//! The command table's rows for `EVAL`, `FCALL`, `SCRIPT` and `FUNCTION`. The frontend's executor
+//! runs them.
 
 use crate::flags::Flags;
 use crate::spec::{Control, Spec};

@@ -1,4 +1,4 @@
-//! The rows of the commands that concern a node.
+//! The command table's rows for the commands that concern a node.
 
 use crate::flags::Flags;
 use crate::spec::Spec;

@@ -6,9 +6,9 @@
 //! | 1 | a field that expires | its deadline |
 //! | 2 | that deadline, then the field | |
 //!
-//! Deadlines are big-endian dates, which stay valid when the hash moves to another group. The
-//! collection's alarm is the earliest one. An alarm removes a bounded number of fields, so the rest
-//! are *due* for a while: stored, but hidden.
+//! Deadlines are big-endian Unix timestamps, which stay valid when the hash moves to another group.
+//! The collection's *alarm*, a replicated timer, is set to the earliest one. An alarm removes a
+//! bounded number of fields, so the rest are *due* for a while: stored, but hidden.
 
 use core::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Frees the pages of collections that are deleted, overwritten or expired, and runs alarms.
+//! Frees the pages of collections that are deleted, overwritten or expired, and runs *alarms*: the
+//! replicated timers for a collection's background work.
 
 use super::call::transact;
 use super::failure::{Done, Failure};

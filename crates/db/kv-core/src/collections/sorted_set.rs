@@ -8,10 +8,10 @@
 //!
 //! A compact set has no index and is searched linearly.
 //!
-//! A large range leaves the order in logarithmic time, but its members are scattered over the
-//! whole index. They are therefore copied to the backlog, and each alarm removes one batch from the
-//! index, as do some insertions. While there is a backlog, an index entry counts only if the order
-//! confirms it.
+//! A large range leaves the order in logarithmic time, but its members are scattered over the whole
+//! index. They are therefore copied to the backlog, and each alarm (a replicated timer) removes one
+//! batch from the index, as do some insertions. While there is a backlog, an index entry counts
+//! only if the order confirms it.
 //!
 //! Pops do not touch the index either: they narrow the [window], which makes their entries stale.
 //! When there are too many, removals sweep the index leaf by leaf.

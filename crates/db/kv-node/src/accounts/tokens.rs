@@ -1,4 +1,4 @@
-//! Where the saved reply of an idempotent request is stored: under which name, and in which slot.
+//! Scopes idempotency keys by user, and chooses the slot that stores a request's saved reply.
 
 use kv_core::{Batch, Command, Once, RequestName};
 use ring::digest::{Context, Digest, SHA256};

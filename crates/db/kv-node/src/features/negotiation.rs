@@ -1,7 +1,7 @@
 //! The rules by which nodes agree on a feature level. No I/O: the caller stores each result.
 //!
 //! Nodes advertise their levels in every hello and once a second. A level is raised in two phases,
-//! both started by the leader of the home group, whose membership is current:
+//! both started by the leader of the home group (group 1), whose membership is current:
 //!
 //! 1. Once every member *supports* the level, the leader *pledges* it, and so does each node that
 //!    hears of a pledge. An older release cannot open the data directory of a pledged node.

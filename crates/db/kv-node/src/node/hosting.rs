@@ -1,4 +1,4 @@
-//! A node's groups other than the home group: their layout on disk, and their creation.
+//! A node's groups other than the home group (group 1): their layout on disk, and their creation.
 //!
 //! ```text
 //! groups/N/GROUP       "kontiki-group 1" ("kontiki-group 2" for group 0), then "voters " and the

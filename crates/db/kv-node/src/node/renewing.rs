@@ -2,7 +2,7 @@
 //!
 //! The node's votes and acknowledgements in that group are lost, so it must not keep its
 //! membership. It has the group remove it, and rejoins with no state. `repair.rs` does the same for
-//! the home group and group 0, on which this depends.
+//! the home group (group 1) and group 0, on which this depends.
 //!
 //! ```text
 //! groups/N/LOST    kontiki-lost 1 | `returns` once the node has requested its removal

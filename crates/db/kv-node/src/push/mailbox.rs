@@ -1,4 +1,4 @@
-//! The notices that one connection has not sent yet.
+//! One connection's queue of unsent push messages, such as pub/sub messages and invalidations.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! records.
 //!
 //! A cluster with one group has no controller. The first configuration change writes a *charter*
-//! into the home group, and every node that applies it joins group 0:
+//! into the home group (group 1), and every node that applies it joins group 0:
 //!
 //! ```text
 //! shards/controller    kontiki-controller 1 | a line per founder: its id and its directory id

@@ -1,4 +1,5 @@
-//! Keeps group 0 in sync with the home group: the same members, and usually the same leader.
+//! Keeps the shard controller (group 0) in sync with the home group (group 1): the same members,
+//! and usually the same leader.
 //!
 //! A member joins the home group first and leaves group 0 first, because nodes do not talk to one
 //! that the home group has removed. Only a node that leads both groups changes them, one change at

@@ -1,4 +1,5 @@
-//! Propagates the cluster's lease policy and zone settings from the home group to the other groups.
+//! Propagates the cluster's lease policy and zone settings from the home group (group 1) to the
+//! other groups.
 
 use raft::{Membership, MembershipChange, ZoneChange};
 use shard_core::CONTROLLER;

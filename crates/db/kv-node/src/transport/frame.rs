@@ -14,13 +14,16 @@
 //! book         book | clocks | levels | proofs or report         whenever addresses change, and every second
 //! ask          cluster u64 | what u8 | node u64 | text | levels  instead of a hello; see join.rs
 //! answer       cluster u64 | code u8 | text length u32 | text | book | levels
-//! fetch        group u64 | length u32 | halt | hello             instead of a hello; see fetch.rs
-//! piece        bytes                                             what answers a fetch; empty the other way
-//! follow       what is asked | hello                             instead of a hello; see follow.rs
+//! fetch        group u64 | length u32 | barrier id | hello       instead of a hello;
+//!                                                                see shards/supply/remote.rs
+//! piece        bytes                                             fetch reply; empty the other way
+//! follow       watch request | hello                             instead of a hello;
+//!                                                                see shards/follow/remote.rs
 //! push         hello, then requests                              instead of a hello; see push/bus.rs
-//! clocks       nothing, or 1 u8 | time of day in ms u64 | count known u8 | count in ms u64 | leads u8
+//! clocks       nothing, or 1 u8 | wall clock in ms u64 | cluster time known u8
+//!              | cluster time in ms u64 | is leader u8
 //! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
-//! proofs       nothing, or 2 u8 | what accounts::Proofs tells
+//! proofs       nothing, or 2 u8 | cache of verified passwords, see passwords::Proofs
 //! report       nothing, or 4 u8 | length u32 | see node/reports.rs
 //! ```
 //!

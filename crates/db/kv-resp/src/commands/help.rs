@@ -1,4 +1,4 @@
-//! The layout of `HELP` subcommands, and the help of the containers that work on keys.
+//! The layout of `HELP` subcommands, and the help of the container commands that take keys.
 
 use resp::{Encoder, Request};
 

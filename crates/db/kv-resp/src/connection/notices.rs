@@ -1,4 +1,5 @@
-//! Sends a connection's notices, and completes the commands that wait for other nodes.
+//! Sends a connection's *notices* (push messages), and completes the commands that wait for other
+//! nodes.
 //!
 //! Notices are written only between replies, and never while a batch is pending. So an
 //! invalidation cannot precede the reply of the read that it concerns.

@@ -1,5 +1,5 @@
-//! What a sharded cluster promises beyond equal replies: atomic reads that write nothing, honest
-//! errors when a group is down, tokens that belong to their user, and complete scans.
+//! What a sharded cluster promises beyond equal replies: atomic reads that write nothing, accurate
+//! errors when a group is down, idempotency tokens scoped by user, and complete scans.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

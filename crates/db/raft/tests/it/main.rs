@@ -1,5 +1,5 @@
-//! The consensus core: scripted scenarios, a named test for every trap, the wire format, quorums
-//! against their definition, and hundreds of random runs.
+//! The consensus core: scripted scenarios, a named test for every pitfall in `TRAPS.md`, the wire
+//! format, quorums against their definition, and hundreds of random runs.
 #![expect(clippy::unwrap_used, reason = "a test that can't go on stops")]
 
 mod cluster;

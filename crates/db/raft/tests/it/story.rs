@@ -1,17 +1,16 @@
-//! A small language for stories about a cluster, and the reader that checks them.
+//! Data-driven tests (*stories*): a small scripting language for a cluster, and its interpreter.
 //!
-//! A story is a text file: commands, a line `----`, and what came of them, up to an empty
-//! line. Lines that begin with `#` tell it to people. Messages travel when told to
-//! (`settle`, `deliver`, `advance`, `elect`), time passes when told to, and everything
-//! noteworthy that a node reports is a line of the outcome.
+//! A story is a text file: commands, a line `----`, and their expected output, up to an empty line.
+//! Lines that begin with `#` are comments. Only commands deliver messages (`settle`, `deliver`,
+//! `advance`, `elect`) or advance time. Each notable event that a node reports is a line of output.
 //!
 //! ```text
 //! cluster 3 lease=off              a new group, with configuration
 //! add n4                           a node with an empty disk, in no group
-//! elect n1                         n1's clock jumps to its deadline; no promise binds any more
+//! elect n1                         n1's clock jumps to its deadline; lease promises expire
 //! campaign n1                      the same without waiting for promises or delivering
 //! propose n1 hello                 (several proposals: one per word)
-//! cut n1 | n2 n3                   both ways; `cut n1 > n2` one way; `heal`
+//! cut n1 | n2 n3                   partition both ways; `cut n1 > n2` one way; `heal`
 //! hold n1 > n2                     messages wait; `release`
 //! settle | deliver [n1 > n2] [k]   all messages, or the oldest ones with their contents
 //! drop n1 > n2                     the messages in flight there
@@ -19,14 +18,14 @@
 //! slow n1 | write n1 | fast n1     its disk hangs, finishes one write, works again
 //! crash n1 | restart n1
 //! read n1 7 8                      linearizable reads with their tokens, at once
-//! transfer n1 n2                   n1 hands leadership over
+//! transfer n1 n2                   n1 transfers leadership to n2
 //! member n1 add n4                 also promote, demote, remove, replace n1,n2,n3
 //! compact n1                       drops what is applied from the log
 //! stall-install n1 | install n1    n1's state machine hangs, and works again
 //! show [log|state|peers n1|lease n1|members]
 //! ```
 //!
-//! `UPDATE_STORIES=1 cargo test -p raft` rewrites the outcomes: read the difference.
+//! `UPDATE_STORIES=1 cargo test -p raft` rewrites the expected output: review the diff.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

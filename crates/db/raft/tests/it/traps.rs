@@ -1,4 +1,5 @@
-//! One test for each of the known traps that concerns the core; `TRAPS.md` has the list.
+//! One test for each known Raft implementation pitfall (*trap*) that concerns the core; `TRAPS.md`
+//! has the list.
 
 pub(crate) mod leases;
 pub(crate) mod snapshots;

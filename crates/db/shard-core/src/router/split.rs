@@ -1,8 +1,8 @@
 //! The first attempt at a batch of single-key commands, which needs no plan.
 //!
-//! Such a batch is one wave. Its commands are distributed to their groups without re-encoding, and
-//! the replies are interleaved. The router keeps state for each command only once a group has
-//! refused one or failed.
+//! Such a batch runs in all its groups concurrently. Its commands are distributed to their groups
+//! without re-encoding, and the replies are interleaved. The router keeps state for each command
+//! only once a group has refused one or failed.
 
 use kv_core::{Batch, Reply};
 use stdx::GroupId;

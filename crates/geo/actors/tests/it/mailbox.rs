@@ -1,4 +1,4 @@
-//! Mailboxes are FIFO and never block a sender. The original's 100 ms limit is in virtual time.
+//! Mailboxes are FIFO and never block a sender. CMU 15-440's 100 ms limit is in virtual time.
 
 use std::time::Duration;
 

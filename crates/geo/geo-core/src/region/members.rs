@@ -1,8 +1,9 @@
 //! The member list, which is part of the replicated data, and the removal of a member.
 //!
-//! The coins of a forgotten region go to an heir. Every region nominates itself unless there is one
-//! already, and last-writer-wins picks one. The heir first passes a barrier: after it, it has seen
-//! every competing nomination, and every payment of the forgotten region that any member knows of.
+//! The escrow shares of a removed (forgotten) region pass to one remaining region, its heir. Every
+//! region nominates itself unless there is one already, and last-writer-wins picks one. The heir
+//! first passes a barrier: after it, it has seen every competing nomination, and every payment of
+//! the forgotten region that any member knows of.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! Consecutive small changes in one allocation.
 //!
-//! A change of its own takes three allocations, which the hub reads and frees a tick later, on
+//! A standalone change takes three allocations, which the hub reads and frees a tick later, on
 //! another CPU. A pipeline of writes shares a block instead, and the hub reads it sequentially.
 
 use std::sync::{Arc, OnceLock};

@@ -3,8 +3,8 @@
 //! Small rows are copied into one buffer. Keeping each as a shared [`Change`] costs three
 //! allocations that are read and freed in random order, and so about ten cache misses per write.
 //!
-//! Slots are in the order of their marks, so they are also the delta's part of the change feed. A
-//! row that gets a new mark moves to the end and leaves a vacant slot.
+//! Slots are ordered by mark (change feed position), so they are also the delta's part of the
+//! change feed. A row that gets a new mark moves to the end and leaves a vacant slot.
 
 use core::ops::Range;
 use std::sync::OnceLock;

@@ -1,4 +1,4 @@
-//! A write to an expired key starts a new one, and defeats no concurrent write.
+//! A write to an expired key starts a new one, and overrides no concurrent write.
 
 use crate::region::{Region, heal};
 

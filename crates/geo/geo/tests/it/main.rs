@@ -1,4 +1,4 @@
-//! Regions as clients see them: the original course's tests with their limits, and durability,
+//! Regions as clients see them: the CMU 15-440 tests with their thresholds, and durability,
 //! security and backups.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,7 +1,8 @@
 //! Conformance of `lsp-core` to the Live Sequence Protocol.
 //!
-//! Covers the original's 64 named tests in virtual time, the connection state table, seeded soak
-//! runs, the codec under truncation and bit flips, and the benefits of adaptive recovery.
+//! Covers the 64 named tests of CMU 15-440 (the original) in virtual time, the connection state
+//! table, seeded soak runs, the codec under truncation and bit flips, and the benefits of adaptive
+//! recovery.
 
 #![expect(
     clippy::unwrap_used,

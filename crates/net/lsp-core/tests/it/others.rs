@@ -1,4 +1,4 @@
-//! Third-party implementations, as published for the course: a slow, single-threaded one, and those
+//! Third-party implementations, as published for CMU 15-440: a slow, single-threaded one, and those
 //! from before 2021, whose Connect has no sequence number and whose Data has no checksum.
 //!
 //! They are written from what they do on the wire and share no code with ours.

@@ -1,4 +1,4 @@
-//! The endpoint on real sockets: the original's semantics, lost peers, flow control, malformed
+//! The endpoint on real sockets: the CMU 15-440 semantics, lost peers, flow control, malformed
 //! datagrams, and an independent implementation.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,4 +1,4 @@
-//! Interoperability with an independent implementation, with the original's defaults and with ours.
+//! Interoperability with an independent implementation, with the CMU 15-440 defaults and with ours.
 
 use std::net::UdpSocket;
 use std::time::Duration;

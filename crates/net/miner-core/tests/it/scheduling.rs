@@ -1,4 +1,4 @@
-//! What the original course asks of a scheduler, and what a production pool needs besides.
+//! The scheduler requirements of CMU 15-440, and those of a production pool.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The original programs receive only the course's protocol, byte for byte.
+//! The original CMU 15-440 programs receive only the course's protocol, byte for byte.
 
 use bytes::Bytes;
 use miner_kernels::{Kernel, Message};

@@ -13,8 +13,8 @@
 //! | 4, pending | group, id | consumer, delivery time, delivery count |
 //! | 5, owned | group, consumer, id | |
 //!
-//! Times are dates, not values of the cluster's count, so they stay valid in a restored backup. An
-//! unknown number is stored as `u64::MAX`.
+//! Times are Unix timestamps, not monotonic cluster time, so they stay valid in a restored backup.
+//! An unknown number is stored as `u64::MAX`.
 
 use std::ops::{Range, RangeInclusive};
 

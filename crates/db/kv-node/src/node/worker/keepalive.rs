@@ -1,4 +1,4 @@
-//! Keeps leaders in office while the Raft thread applies a long entry.
+//! Prevents elections while the Raft thread applies a long entry.
 //!
 //! A `SUNIONSTORE` of large sets, or a few dozen smaller ones in one entry, can take longer than the
 //! election timeout. An election would gain nothing, because the next leader has to apply the same

@@ -1,7 +1,8 @@
 //! Streams a group's changes from a peer, on a dedicated connection.
 //!
 //! ```text
-//! follow   group u64 | what u8 | from u64 | length u32 | prefix or shift u64 | hello's body     the first item
+//! follow   group u64 | kind u8 | from u64 | length u32 | prefix or migration id u64
+//!          | hello's body     the first item
 //! answer   a batch with a position u64, then batches with changes; or a refusal: code u8 | a number u64 | text
 //! changes  through u64 | (revision u64 | length u32 | changes) ..
 //! ```

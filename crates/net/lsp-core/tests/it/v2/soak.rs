@@ -1,12 +1,12 @@
-//! Everything at once, over seeds: loss, delay that reorders, duplication, damage, clients
+//! A seeded soak test that combines loss, reordering, duplication, corruption, clients
 //! that change their address, slow readers, silences, closes. The checkers:
 //!
 //! * **in order, exactly once**: each side reads what the other wrote, from the first on,
 //!   and all of it unless the connection was lost;
 //! * **window bound**: no side holds more than its window;
-//! * **lost in time**: never sooner than the limit of epochs after the last datagram, and at
-//!   most an epoch later;
-//! * **nothing left**: after all endpoints closed, no connection and no timer.
+//! * **timely failure detection**: never sooner than the limit of epochs after the last datagram,
+//!   and at most an epoch later;
+//! * **no leaks**: after all endpoints closed, no connection and no timer.
 //!
 //! A failure prints its seed; `LSP_SOAK_SEED` runs that one alone, and `LSP_SOAK_SEEDS`
 //! sets how many run besides those that failed once.
