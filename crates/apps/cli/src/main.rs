@@ -29,7 +29,6 @@ enum Service {
     Market(market_cli::MarketArgs),
     /// Run or play a multiplayer text game.
     Mud(mud_cli::MudArgs),
-    /// Run MapReduce jobs.
     Mr(mapreduce::cli::MrArgs),
     // The help text is on the argument struct.
     Sim(lab::cli::SimArgs),

@@ -47,7 +47,7 @@ pub struct Program {
     pub registry: Registry,
 }
 
-/// Runs `MapReduce` jobs: on this machine with one command, or on a cluster of workers.
+/// Run MapReduce jobs, on this machine or on a cluster of workers
 ///
 ///   kontiki mr run wordcount --input '/usr/share/doc/**' --output counts
 ///   kontiki mr run --map 'python3 m.py' --reduce 'python3 r.py' --input logs --output out

@@ -13,7 +13,9 @@ pub(crate) use authority::{Authority, Holder};
 
 use crate::error::Hint;
 
-/// Issues certificates, for clusters that have no other certificate authority (CA).
+/// Issue certificates for nodes and clients
+///
+/// This is for clusters that have no other certificate authority (CA).
 ///
 /// Create the CA once, on any machine; its key never has to leave it. Each node and each client
 /// gets a directory for --tls-dir:

@@ -58,11 +58,11 @@ enum Command<S: Services> {
     },
 }
 
+// A variant's doc comment replaces the whole help of its argument struct, so commands with a
+// longer help have none here.
 #[derive(Debug, Subcommand)]
 enum DatabaseCommand {
-    /// Run a cluster of processes on this machine.
     Up(up::UpArgs),
-    /// Run one node: alone, or as a member of a cluster.
     Serve(Box<serve::ServeArgs>),
     /// Read a key.
     Get(data::GetArgs),
@@ -76,27 +76,21 @@ enum DatabaseCommand {
     List(data::ListArgs),
     /// Compare and set: store a value only if the key is as expected.
     Cas(data::CasArgs),
-    // The longer help for these, with examples, is on their argument structs.
     Txn(txn::TxnArgs),
     Watch(watch::WatchArgs),
     Lock(lock::LockArgs),
-    /// Show every node: role, term, indexes, lag, disk.
     Status(status::StatusArgs),
     Top(status::top::TopArgs),
     /// Check the settings of a long-running command.
     Config(settings::check::ConfigArgs),
-    // The help is on the argument struct.
     Backup(backup::BackupArgs),
     Restore(backup::restore::RestoreArgs),
     Recover(recover::RecoverArgs),
     Import(import::ImportArgs),
     /// Change the membership, or transfer leadership.
     Member(member::MemberArgs),
-    // The help is on the argument struct.
     Shard(shard::ShardArgs),
-    /// Manage users and their permissions.
     User(user::UserArgs),
-    /// Make certificates for nodes and clients.
     Cert(cert::CertArgs),
     /// Show or change the cluster's lease policy and zone rules.
     Cluster(cluster::ClusterArgs),

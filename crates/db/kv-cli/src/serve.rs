@@ -30,11 +30,12 @@ const LOG_TARGET: &str = "kontiki::serve";
 
 const INVALID: &str = "the configuration is invalid";
 
-/// Runs one node: alone by default, else as a member of a cluster.
+/// Run one node: alone, or as a member of a cluster
 ///
 /// A cluster of three, each on its own machine:
 ///
-///   kontiki serve --node-id 1 --peers 1=a:7379,2=b:7379,3=c:7379 --grpc-listen a:7379 --insecure-listen
+///   kontiki serve --node-id 1 --peers 1=a:7379,2=b:7379,3=c:7379 \
+///     --grpc-listen a:7379 --insecure-listen
 ///
 /// and the same with --node-id 2 on b and 3 on c. A fourth joins with --join a:7379.
 #[derive(Args, Clone, Debug)]

@@ -41,7 +41,7 @@ const STOP_MAX: Duration = Duration::from_secs(20);
 /// The capacity of the queue of child events.
 const EVENTS_MAX: usize = 64;
 
-/// Runs a cluster of processes on this machine.
+/// Run a cluster of processes on this machine
 ///
 /// Node i, counted from 0, listens on each port + i. Data is persistent: the same command starts
 /// the same cluster again. Ctrl-C stops it.

@@ -23,7 +23,9 @@ const USUAL: [&str; 6] = [
 /// The user that an unauthenticated client acts as.
 const DEFAULT_USER: &str = "default";
 
-/// Manages the users of a cluster, which apply to Redis clients, gRPC, HTTP and the line protocol.
+/// Manage users and their permissions
+///
+/// They apply to Redis clients, gRPC, HTTP and the line protocol.
 ///
 /// Until the user `default` is changed, clients on a node's own machine may do everything without
 /// a password. To end that, create an administrator, then disable `default`:

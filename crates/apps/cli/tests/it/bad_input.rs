@@ -170,6 +170,21 @@ fn help_and_version_are_answers() {
     assert!(String::from_utf8_lossy(&completions.stdout).contains("kontiki"));
 }
 
+#[test]
+fn long_help_has_the_examples_and_exit_codes() {
+    for (command, expected) in [
+        ("up", "each port + i"),
+        ("serve", "kontiki serve --node-id 1"),
+        ("status", "Exit code 1"),
+        ("user", "kontiki user add alice"),
+        ("cert", "kontiki cert init"),
+        ("mr", "kontiki mr run wordcount"),
+    ] {
+        let help = String::from_utf8(run(&[command, "--help"]).stdout).unwrap();
+        assert!(help.contains(expected), "{help}");
+    }
+}
+
 /// The client starts an HTTP/2 handshake, and then stops responding.
 #[test]
 fn a_client_that_does_not_hang_up_keeps_no_node_from_stopping() {
