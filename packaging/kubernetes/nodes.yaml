@@ -50,7 +50,7 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
             - { name: DOMAIN, value: kontiki-nodes.$(NAMESPACE).svc }
             - { name: KONTIKI_ADVERTISE, value: "$(POD).$(DOMAIN):7379" }
-            # Nodes 1 to 3 found the cluster, and any further ones join it.
+            # Nodes 1 to 3 bootstrap the cluster, and any further ones join it.
             - name: KONTIKI_PEERS
               value: 1=kontiki-1.$(DOMAIN):7379,2=kontiki-2.$(DOMAIN):7379,3=kontiki-3.$(DOMAIN):7379
             - name: KONTIKI_JOIN
@@ -74,7 +74,7 @@ spec:
             httpGet: &alive { path: /healthz, port: http, scheme: HTTPS }
             periodSeconds: 2
             failureThreshold: 900
-          # Only a process that no longer answers is restarted. A restart cures no lost majority.
+          # Restart only an unresponsive process: a restart cannot restore a lost quorum.
           livenessProbe:
             httpGet: *alive
             timeoutSeconds: 5

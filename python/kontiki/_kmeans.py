@@ -54,7 +54,7 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
     n_init : "auto" or int, default="auto"
         Runs with different seeds, of which the best is kept. "auto" is 10 for "random", else 1.
     max_iter : int, default=300
-        The most iterations of one run.
+        The maximum number of iterations of one run.
     tol : float, default=1e-4
         A run has converged when the squared movement of its centroids is at most `tol` times the
         mean variance of the features.

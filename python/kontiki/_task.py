@@ -115,7 +115,7 @@ def _string(order: bytes) -> str:
 
 
 def _number(number: float | Fraction) -> bytes:
-    """The nearest float's bits in sort order, then what tells apart the numbers around it."""
+    """The nearest float's bits in sort order, then a tie-breaker for numbers that round to it."""
     if number != number:
         return b"nan"
     nearest = float(number) + 0.0
@@ -247,7 +247,7 @@ class Task:
         return self.read[1]
 
     def report(self) -> None:
-        """Runs on a thread. A function that hangs is not reported, so its task still times out."""
+        """Reports progress from a thread. A hung function makes none, so its task times out."""
         before = 0
         while True:
             time.sleep(1)
@@ -280,7 +280,7 @@ class Task:
         self.flush()
 
     def count(self, mapper: Callable[[Any], Any], rest: Iterator[Any]) -> None:
-        """Lists keys, and leaves the records after the first pair that cannot be counted."""
+        """Emits keys for the engine to count, until a pair is not a string and the integer 1."""
         checked, one, text = None, 1, str
         while length_hint(rest):
             keys: list[str] = []

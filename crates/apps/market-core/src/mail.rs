@@ -63,7 +63,7 @@ impl Entity for Contact {
     }
 }
 
-/// The accounts that have an address.
+/// The accounts that share one e-mail address.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Mailbox {
     /// The oldest first.
@@ -96,7 +96,7 @@ pub struct Mail {
     pub page: Box<str>,
     /// When it was queued.
     pub at: Moment,
-    /// When delivery is given up.
+    /// The deadline for delivery attempts.
     pub until: Moment,
     /// The time of the next attempt.
     pub due: Moment,

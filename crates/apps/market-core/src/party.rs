@@ -56,7 +56,7 @@ impl Party {
         Self::account_again(name, 1)
     }
 
-    /// The account that is number `life` among those that have had this name.
+    /// The account with this name and generation `life`, counted from 1.
     #[must_use]
     pub fn account_again(name: &str, life: u64) -> Self {
         let life = if life > 1 {

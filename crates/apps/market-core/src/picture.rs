@@ -180,7 +180,8 @@ pub fn promote(draft: &mut Draft<'_>, seller: &Party, item: u64, id: &str) -> Re
     Ok(())
 }
 
-/// Moves an item's pictures to the first of `variants` that has none, and so shows this item's.
+/// Moves an item's pictures to the first of `variants` that has none of its own (and therefore
+/// displays this item's).
 ///
 /// # Errors
 ///

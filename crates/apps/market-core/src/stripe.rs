@@ -267,7 +267,8 @@ fn message(session: &Session, event: Event) -> Result<Message, Refusal> {
     })
 }
 
-/// Returns the id of the refund task under `key`: its idempotency key, and its mark at Stripe.
+/// Returns the id of the refund task under `key`. It is sent to Stripe as the idempotency key
+/// and in the refund's metadata.
 #[must_use]
 pub fn refund_id(key: &Key, refund: &Refund) -> String {
     // After a restore from a backup, the same key can stand for another amount.

@@ -70,7 +70,7 @@ pub struct Config {
     pub store: Location,
     /// The destination of event messages.
     pub console: Console,
-    /// A random number.
+    /// A random number, from which this server's instance name is derived.
     pub seed: u64,
 }
 

@@ -290,8 +290,8 @@ impl User {
         Err(denied)
     }
 
-    /// Whether one selector allows both a command and reading every key, as a command needs that
-    /// reads keys which it does not name.
+    /// Whether one selector allows both a command and reading every key. Required for commands that
+    /// read keys not named in their arguments.
     #[must_use]
     pub fn may_read_any_key(&self, asked: &Asked<'_>) -> bool {
         (self.selectors.iter()).any(|it| it.check(asked).is_ok() && it.covers(b"", Access::READ))

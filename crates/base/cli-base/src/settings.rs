@@ -140,7 +140,7 @@ pub fn expand(command: MakeCommand, words: Vec<OsString>) -> Result<Expanded> {
 }
 
 impl Expanded {
-    /// Parses the words.
+    /// Parses the expanded arguments.
     ///
     /// # Errors
     ///
@@ -216,7 +216,7 @@ impl Service {
         path.try_fold(root, |matches, name| matches.subcommand_matches(name))
     }
 
-    /// The arguments that its file may set.
+    /// The arguments that the service's configuration file may set.
     #[must_use]
     pub fn settings<'a>(&self, root: &'a Command) -> Vec<&'a Arg> {
         let global = root.get_arguments().filter(|arg| arg.is_global_set());

@@ -7,7 +7,7 @@ use std::path::Path;
 
 const NAME: &str = "RESTORING";
 
-/// Creates a private directory if it is missing, and marks it.
+/// Creates a private directory if it is missing, and adds the restore-in-progress marker.
 ///
 /// # Errors
 ///
@@ -32,7 +32,7 @@ pub fn end(dir: &Path) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// If it is marked.
+/// If it has the marker of an unfinished restore.
 pub fn check(dir: &Path) -> io::Result<()> {
     if dir.join(NAME).exists() {
         let reason = "a restore into it has not finished; if none is running, empty the directory \

@@ -22,7 +22,8 @@ pub const NODES_FILE: &str = "nodes.allow";
 /// The start of the common name of a CA made by `kontiki cert init`.
 pub const OWN_AUTHORITY_PREFIX: &str = "Kontiki authority ";
 
-/// Names that `kontiki cert node` adds to every certificate, and by which those are recognized.
+/// Names that `kontiki cert node` adds to every certificate. Together with the CA's name, they
+/// identify a certificate as issued by that command.
 pub const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// A set of hosts that are nodes.

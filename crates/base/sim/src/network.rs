@@ -207,7 +207,8 @@ impl Network {
         }
     }
 
-    /// Whether a message in flight arrives, although its link may have been cut.
+    /// Whether a message in flight is delivered. On a cut link it is counted as lost, unless
+    /// `outruns_cuts` is set.
     pub fn arrives(&mut self, from: NodeId, to: NodeId) -> bool {
         let arrives = self.options.outruns_cuts || self.connected(from, to);
         if !arrives {

@@ -138,7 +138,7 @@ impl Results {
         self.skipped
     }
 
-    /// Adds the centroids of the next rows.
+    /// Appends the cluster assignments of the next rows.
     ///
     /// # Errors
     ///

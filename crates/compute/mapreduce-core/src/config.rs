@@ -36,7 +36,7 @@ pub struct Config {
     pub no_worker: Duration,
     /// The time limit of the whole job.
     pub deadline: Option<Duration>,
-    /// Errors of the user's functions before a task, and the job, fails.
+    /// The number of user-code errors in one task before the task and its job fail.
     pub user_failures_max: u32,
     /// Other failures that workers report for one task before the job fails.
     pub failures_max: u32,

@@ -101,7 +101,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// A worker's message, sent in `epoch`.
+    /// Handles a worker's message, sent in `epoch`.
     pub fn on_message(
         &mut self,
         now: Instant,

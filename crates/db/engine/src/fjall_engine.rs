@@ -100,8 +100,8 @@ impl FjallEngine {
     }
 
     /// As [`Self::open`], but records that take more than `eager_bytes_max` in memory are left to
-    /// [`Self::warm_up_step`]. They are read all the same if the last checkpoint has no summary, or
-    /// a read has found corruption.
+    /// [`Self::warm_up_step`]. They are still read eagerly if the last checkpoint has no summary,
+    /// or a read has found corruption.
     ///
     /// # Errors
     ///

@@ -138,7 +138,7 @@ impl Lock {
         self.token
     }
 
-    /// Whether the lock cannot have expired so far. After a pause of this process, that is known
+    /// Whether the lock is guaranteed not to have expired. After a process pause, this turns false
     /// before [`Self::lost`] returns.
     #[must_use]
     pub fn is_certain(&self) -> bool {

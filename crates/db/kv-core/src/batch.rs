@@ -38,7 +38,7 @@ use crate::wire::{DecodeError, put_number};
 /// The version of the format of batches and replies between nodes.
 pub const FORMAT_VERSION: u8 = 1;
 
-/// Added to the rules of an entry that carries a calendar.
+/// Added to the rules of an entry that carries a wall-clock offset.
 pub const WITH_CALENDAR: u8 = 128;
 
 /// The bytes before the commands of a log entry's payload.
@@ -259,8 +259,8 @@ impl Batch {
     }
 }
 
-/// Begins a log entry's payload; append the bytes of batches to it. `now_ms` is the count of
-/// [`crate::ClusterTime`].
+/// Begins a log entry's payload; append the bytes of batches to it. `now_ms` is the monotonic time
+/// of [`crate::ClusterTime`].
 pub fn begin_payload(buf: &mut BytesMut, now_ms: u64) {
     let stamp = Stamp {
         now_ms,
@@ -270,7 +270,7 @@ pub fn begin_payload(buf: &mut BytesMut, now_ms: u64) {
     PayloadHeader { rules, stamp }.encode(buf);
 }
 
-/// Begins the payload of an entry that also sets the calendar.
+/// Begins the payload of an entry that also sets the cluster's wall-clock offset.
 pub fn begin_payload_with_calendar(buf: &mut BytesMut, now_ms: u64, calendar_ahead_ms: i64) {
     let stamp = Stamp {
         now_ms,

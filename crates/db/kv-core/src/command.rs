@@ -97,7 +97,7 @@ pub enum Command<'a> {
         /// The condition.
         condition: Condition<'a>,
     },
-    /// Adds to a whole number, zero if absent. Reply: `Integer`, the sum.
+    /// Adds to an integer, zero if absent. Reply: `Integer`, the sum.
     Increment {
         /// The key.
         key: &'a [u8],

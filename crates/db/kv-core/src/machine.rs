@@ -81,8 +81,8 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// A state machine that has only seen entries of [`Rules::First`]: its count and its calendar
-    /// are both `now_ms`.
+    /// A state machine that has only seen entries of [`Rules::First`]: its monotonic and wall-clock
+    /// times are both `now_ms`.
     #[must_use]
     pub fn new(now_ms: u64) -> Self {
         Self {

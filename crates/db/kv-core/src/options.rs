@@ -21,8 +21,8 @@ pub enum Expiry {
 /// A key's deadline.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Deadline {
-    /// At this many milliseconds since 1970, by the calendar when the command runs. Later clock
-    /// corrections do not move it.
+    /// At this many milliseconds since 1970, by the cluster's wall clock when the command runs.
+    /// Later clock corrections do not move it.
     At(i64),
     /// This many milliseconds after the log entry's monotonic time.
     After(i64),

@@ -138,8 +138,8 @@ pub enum ReplyError {
     /// [`crate::limits::LOCK_WAITERS_MAX`].
     #[error("too many locks are held or waited for: try again later")]
     TooManyLocks,
-    /// The reads exceed the limit of one reply: see [`crate::limits::ANSWER_BYTES_MAX`].
-    /// The command's neighbours were executed all the same.
+    /// The reads exceed the limit of one reply: see [`crate::limits::ANSWER_BYTES_MAX`]. The other
+    /// commands were still executed.
     #[error("the reply exceeds 32 MiB: read less at once")]
     AnswerTooLarge,
     /// The group does not serve the key's slot.

@@ -139,7 +139,7 @@ pub enum PartStep<'a> {
         decision: Decision,
     },
     /// The same for an attempt at an idempotent request, of which at most one may run. If this
-    /// attempt wins, the same step saves `answer` where [`crate::Once`] looks for it. Reply: as of
+    /// attempt wins, the same step saves `answer` where [`crate::Once`] looks for it. Reply: as for
     /// `Decide`; or `Value` with the request's saved reply, and then nothing of this attempt runs.
     Claim {
         /// The slot of the request's first key.
@@ -203,7 +203,7 @@ pub enum PartStep<'a> {
         part: Box<Transaction<'a>>,
     },
     /// `Decide` in the part's own slot and, unless an abort is recorded there, `Finish`. Reply: as
-    /// of `Finish`; `Nil` also if the part stays prepared.
+    /// for `Finish`; `Nil` also if the part stays prepared.
     Commit {
         /// The slot of the part's first key.
         slot: u16,

@@ -35,7 +35,7 @@ pub struct Meta {
     /// Counts the changes of the key's value or deadline, from 1. The count continues if the key is
     /// deleted and recreated.
     pub version: u64,
-    /// When the key expires, by the count of [`crate::ClusterTime`]; 0 means never.
+    /// When the key expires, on the monotonic clock of [`crate::ClusterTime`]; 0 means never.
     pub expires_ms: u64,
 }
 

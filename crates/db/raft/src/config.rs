@@ -43,8 +43,8 @@ pub struct Config {
     /// The duration of a disk write after which the node counts its disk as stalled, transfers
     /// leadership and stops campaigning.
     ///
-    /// Default 4 s. A leader that can't write is worse than none: it keeps others
-    /// from being elected (trap 17).
+    /// Default 4 s. A leader that can't write is worse than none: it keeps others from being
+    /// elected (trap 17 in `TRAPS.md`).
     pub disk_stall_timeout: Duration,
     /// The idle time after which a leader rewrites its vote, to check that its disk still responds.
     /// `None`: a dead disk is noticed at the next proposal.

@@ -169,7 +169,7 @@ impl<'a> IntoIterator for &'a Entries {
 /// A node's current term and vote.
 ///
 /// Both are persisted in one record: a term without its vote, or a vote without its term, would let
-/// a restarted node vote twice (trap 18).
+/// a restarted node vote twice (trap 18 in `TRAPS.md`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct HardState {
     /// The newest term this node has seen.

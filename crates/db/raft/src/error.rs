@@ -56,7 +56,7 @@ pub enum MembershipError {
         /// The transfer's target.
         to: NodeId,
     },
-    /// No entry of the leader's own term is committed yet (trap 3).
+    /// No entry of the leader's own term is committed yet (trap 3 in `TRAPS.md`).
     #[error("the leader has not committed an entry of its term yet: try again")]
     TermNotCommitted,
     /// An earlier change is still in progress.

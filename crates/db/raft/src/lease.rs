@@ -115,7 +115,7 @@ impl Raft {
     /// The expiry of this leader's lease; `None` without one.
     ///
     /// It may be in the past. Compare it with the clock *after* reading the state machine, or while
-    /// blocking its updates (trap 12).
+    /// blocking its updates (trap 12 in `TRAPS.md`).
     #[must_use]
     pub fn lease_until(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else {

@@ -39,7 +39,7 @@ pub const LEASE_MIN: Duration = Duration::from_millis(10);
 /// The longest lease of a group. Writes can be unavailable for this long after a crash.
 pub const LEASE_MAX: Duration = Duration::from_secs(60);
 
-/// A leader renews a lease in the log when this fraction of it has passed since its newest entry:
+/// A leader renews a lease in the log when 1/N of its length has passed since its newest entry:
 /// late enough to cost little, early enough for two round trips.
 pub const LEASE_RENEWAL_PART: u32 = 3;
 
@@ -47,16 +47,15 @@ pub const LEASE_RENEWAL_PART: u32 = 3;
 /// lease is slightly shorter than it could be.
 pub const LEASE_MARKS_MAX: usize = 64;
 
-/// A read lease lasts at most this fraction of the lease length. A dead holder's lease then expires
-/// before the leader's own, which cannot be renewed while commits wait for that holder.
+/// A read lease lasts at most 1/N of the lease length. A dead holder's lease then expires before
+/// the leader's own, which cannot be renewed while commits wait for that holder.
 pub const READ_LEASE_PART: u32 = 2;
 
-/// A holder renews its read lease after this fraction of the lease length, which leaves three
-/// eighths of the length for the round trip.
+/// A holder renews its read lease after 1/N of the lease length, which leaves three eighths of the
+/// length for the round trip.
 pub const READ_LEASE_RENEWAL_PART: u32 = 8;
 
-/// A holder is slow if it takes longer than this fraction of the lease length to acknowledge an
-/// entry.
+/// A holder is slow if it takes longer than 1/N of the lease length to acknowledge an entry.
 pub const READ_LEASE_LAG_PART: u32 = 4;
 
 /// A slow member gets no read lease until it has kept up for this many lease lengths, so that a

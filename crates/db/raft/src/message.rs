@@ -27,9 +27,9 @@ pub struct Envelope {
 /// Distinguishes a member's successive memberships in the group.
 ///
 /// A node that was removed and added again within one term must not be credited with
-/// acknowledgements from its earlier membership (trap 6). The session is the index of the
-/// membership entry that added it (or of the leader's first entry), which no leader of that term
-/// uses twice.
+/// acknowledgements from its earlier membership (trap 6 in `TRAPS.md`). The session is the index of
+/// the membership entry that added it (or of the leader's first entry), which no leader of that
+/// term uses twice.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Session(pub u64);
 
@@ -91,8 +91,8 @@ pub struct RequestPreVote {
 /// Answers a [`RequestPreVote`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RequestPreVoteReply {
-    /// The term asked for if granted, else the voter's own (trap 9a: a refusal must convey a newer
-    /// term).
+    /// The term asked for if granted, else the voter's own (trap 9a in `TRAPS.md`: a refusal must
+    /// convey a newer term).
     pub term: Term,
     /// Whether the vote would be given.
     pub granted: bool,
@@ -139,7 +139,7 @@ pub struct RequestVoteReply {
 ///
 /// The leader may revoke it: heartbeats carry the highest revoked ticket number, and a voter that
 /// acknowledged such a heartbeat no longer honours them. That is what makes it safe to regain a
-/// lease after a transfer that failed (trap 13).
+/// lease after a transfer that failed (trap 13 in `TRAPS.md`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TransferTicket {
     /// The term of the transferring leader.
@@ -192,8 +192,8 @@ pub struct AppendEntriesReply {
     pub session: Session,
     /// As in the request.
     pub round: Round,
-    /// For how long after receipt the follower refuses to vote for others: the leader
-    /// needn't assume that all nodes are configured alike (trap 15).
+    /// For how long after receipt the follower refuses to vote for others: the leader needn't
+    /// assume that all nodes are configured alike (trap 15 in `TRAPS.md`).
     pub promise: Duration,
     /// The follower's disk is unfit for a leader.
     pub unfit: bool,

@@ -29,7 +29,7 @@ pub enum LeasePolicy {
     WaitOut(Lease),
     /// The log is the lease: it runs from when the leader appended its newest committed entry. A
     /// new leader accepts writes immediately and commits them when the old lease expires. Until
-    /// then it serves reads of keys that no entry in limbo touches.
+    /// then it serves reads of keys that no possibly uncommitted entry of an earlier term touches.
     Log(Lease, LeaseClock),
 }
 

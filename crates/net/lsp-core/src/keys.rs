@@ -30,9 +30,9 @@ pub struct SharedKey([u8; KEY_BYTES]);
 
 /// The secret 32-byte seed of an endpoint's random generator.
 ///
-/// In production they come from the operating system, fresh for each endpoint; two endpoints with
-/// the same seed have the same keys, and knowing it reveals their traffic. In a simulation they
-/// come from the run's seed.
+/// In production it comes from the operating system, fresh for each endpoint; two endpoints with
+/// the same seed have the same keys, and knowing it reveals their traffic. In a simulation it
+/// comes from the run's seed.
 #[derive(Clone)]
 pub struct Seed([u8; KEY_BYTES]);
 

@@ -32,7 +32,7 @@ pub struct Stats {
     pub connection: lsp_core::Stats,
     /// Messages that were written and not acknowledged yet.
     pub pending: usize,
-    /// Round-trip and bandwidth estimates; `None` unless recovery is adaptive.
+    /// Round-trip and bandwidth estimates; `None` in version 1 unless recovery is adaptive.
     pub path: Option<Path>,
 }
 

@@ -21,7 +21,7 @@ pub struct Scene {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// Ways out, and the rooms behind them.
+    /// The exits and their destination rooms.
     pub exits: BTreeMap<String, String>,
     /// The surrounding rooms, starting with this one. Empty for clients that draw no map.
     pub map: Vec<Spot>,
@@ -34,9 +34,9 @@ pub struct Spot {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// To the right of the middle.
+    /// The horizontal offset from the map's centre; positive is right.
     pub x: i32,
-    /// Below the middle.
+    /// The vertical offset from the map's centre; positive is down.
     pub y: i32,
     /// Exits that are drawn.
     pub exits: Vec<Exit>,
@@ -45,9 +45,9 @@ pub struct Spot {
 /// A line on a map.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Exit {
-    /// To the right.
+    /// The horizontal component; positive is right.
     pub x: i32,
-    /// Downwards.
+    /// The vertical component; positive is down.
     pub y: i32,
 }
 

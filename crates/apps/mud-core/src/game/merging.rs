@@ -119,7 +119,8 @@ impl Game {
         }
     }
 
-    /// The store dropped events, and resends its whole state.
+    /// Prepares for a resync. Call it when the store has dropped events and resends
+    /// its whole state.
     pub fn forget_unheard(&mut self) {
         self.unheard.clear();
         self.ignored.clear();

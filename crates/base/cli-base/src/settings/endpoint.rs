@@ -29,7 +29,8 @@ pub(super) fn for_words(root: Command, words: &[OsString]) -> Command {
     with_flag(root)
 }
 
-/// The command in which these clients take `--endpoint`. Shell completions are made from it.
+/// Replaces the positional address of these clients with `--endpoint`. Shell completions are
+/// generated from the result.
 #[must_use]
 pub fn with_flag(root: Command) -> Command {
     root.mut_subcommands(|service| {

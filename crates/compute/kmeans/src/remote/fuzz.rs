@@ -135,7 +135,7 @@ fn sample_part() -> Option<proto::Part> {
 ///
 /// # Panics
 ///
-/// Never: questions are plain data.
+/// Never: the sample requests are always serializable.
 #[must_use]
 pub fn samples() -> Vec<Vec<u8>> {
     let part = sample_part();

@@ -29,7 +29,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(30);
 const ADDRESS_BYTES_MAX: u64 = 128;
 
-/// The registered workers. Each takes a seat, and part `i` prefers seat `i`, so parts stay where
+/// The registered workers. Each takes a slot, and part `i` prefers slot `i`, so parts stay where
 /// they are cached when other workers come and go.
 #[derive(Clone, Debug)]
 pub struct Roster {

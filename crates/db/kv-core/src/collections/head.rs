@@ -112,7 +112,8 @@ pub fn is_whole(kind: Kind, value: &[u8]) -> bool {
     !kind.is_collection() || !Head::may_have_pages(value)
 }
 
-/// The date from which time alone changes a collection, as when hash fields expire.
+/// The Unix time in milliseconds of a collection's next timed change, such as a hash field's
+/// expiry.
 #[must_use]
 pub fn alarm_date_ms(kind: Kind, value: &[u8]) -> Option<u64> {
     let has_alarm = kind.is_collection() && value.first()? & HAS_ALARM != 0;

@@ -168,8 +168,9 @@ impl<'k> Keyspace<'k> {
         (self.database, self.seed, self.prng) = (database, seed, None);
     }
 
-    /// The replicated time. A key's deadline uses its count. Times inside a collection must be
-    /// dates, because each group has its own count, and collections migrate unchanged.
+    /// The replicated time. A key's deadline uses its monotonic clock. Times inside a collection
+    /// must be Unix times, because each group has its own monotonic clock, and collections migrate
+    /// unchanged.
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.pages.records.time()
@@ -279,7 +280,7 @@ impl<'k> Keyspace<'k> {
         Ok(())
     }
 
-    /// A key's deadline by the count of [`Self::time`]; 0 if it has none.
+    /// A key's deadline on the monotonic clock of [`Self::time`]; 0 if it has none.
     pub fn deadline(&mut self, key: &[u8]) -> Result<u64, Failure> {
         let at = self.load(key)?;
         Ok(self.entries[at].expires_ms)

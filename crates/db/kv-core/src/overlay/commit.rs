@@ -23,8 +23,9 @@ pub struct Commit {
 }
 
 impl Commit {
-    /// Puts the transaction under the tokens of `original`, which ran alone and gave `reply`. Its
-    /// own reply is then that one, or the one that was saved for an earlier attempt.
+    /// Wraps the transaction in the idempotency key and fencing token of `original`, which ran
+    /// alone and gave `reply`. Its own reply is then that one, or the one that was saved for an
+    /// earlier attempt.
     pub fn wrap(&mut self, original: Command<'_>, reply: &Reply) {
         let (unwrapped, reply) = (core::mem::take(&mut self.batch), reply.encoded());
         let mut transaction = match unwrapped.each().next() {

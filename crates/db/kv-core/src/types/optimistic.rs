@@ -90,7 +90,8 @@ impl OptimisticCommand<'_> {
 }
 
 impl<'a> Command<'a> {
-    /// The reply of a transaction with [`OptimisticCommand::Foreseen`], also under tokens.
+    /// The reply of a transaction with [`OptimisticCommand::Foreseen`], even if it is wrapped in an
+    /// idempotency key or a fencing token.
     #[must_use]
     pub fn foreseen(&self) -> Option<&'a [u8]> {
         match self {
