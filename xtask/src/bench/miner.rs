@@ -1,5 +1,6 @@
 //! The miner: its kernels against the `sha2` crate, and a pool against plain hashing threads.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -23,6 +24,7 @@ const PROBLEMS: [(&str, &str, [&str; 2], f64); 2] = [
 const KERNELS: [&str; 4] = ["sha-ni", "avx512", "avx2", "portable"];
 /// What a pool should make of its workers.
 const EFFICIENCY: f64 = 0.97;
+const RUNS_PER_ROUND: usize = 10;
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let (span, seconds) = if args.quick {
@@ -30,9 +32,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     } else {
         ("1500", "10")
     };
-    let mut rows = kernel_rows(&lines("miner-kernels", "speeds", &[span])?)?;
+    let mut rows = kernel_rows(&lines(&build("miner-kernels", "speeds")?, &[span])?)?;
     let rounds = args.rounds.to_string();
-    rows.extend(pool_rows(&lines("miner", "pool", &[seconds, &rounds])?)?);
+    let pool = build("miner", "pool")?;
+    rows.extend(pool_rows(&lines(&pool, &[seconds, &rounds])?)?);
     let method = "\
                   *Kernels*: one thread, best of five rounds, for every kernel that the CPU\n\
                   supports and for plain code using the `sha2` crate (which uses the SHA\n\
@@ -62,14 +65,18 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     })
 }
 
-/// The rows of the summary: the kernels, for which the example takes 250 ms per round.
+/// The rows of the summary: the kernels.
+///
+/// A shared core changes its speed from second to second, so kernels and peers alternate in many
+/// short runs, and the best rate of each counts.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
-    let milliseconds = (250 * args.rounds).to_string();
-    kernel_rows(&lines("miner-kernels", "speeds", &[&milliseconds])?)
+    let program = build("miner-kernels", "speeds")?;
+    let runs = (0..RUNS_PER_ROUND * args.rounds).map(|_| lines(&program, &["100"]));
+    kernel_rows(&runs.collect::<Result<Vec<_>>>()?.concat())
 }
 
-/// The JSON that an example prints.
-fn lines(package: &str, example: &str, args: &[&str]) -> Result<Vec<Value>> {
+/// Builds an example, and returns its path.
+fn build(package: &str, example: &str) -> Result<PathBuf> {
     let build = [
         "build",
         "--quiet",
@@ -80,12 +87,16 @@ fn lines(package: &str, example: &str, args: &[&str]) -> Result<Vec<Value>> {
         example,
     ];
     sh::run_cargo(&build, &[])?;
-    let program = sh::root().join("target/release/examples").join(example);
-    let output = Command::new(&program).args(args).output();
+    Ok(sh::root().join("target/release/examples").join(example))
+}
+
+/// The JSON that a program prints.
+fn lines(program: &Path, args: &[&str]) -> Result<Vec<Value>> {
+    let output = Command::new(program).args(args).output();
     let output = output.with_context(|| program.display().to_string())?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let trouble = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{example}: {trouble}");
+    ensure!(output.status.success(), "{}: {trouble}", program.display());
     eprint!("{text}");
     let values = text.lines().map(serde_json::from_str);
     Ok(values.collect::<Result<_, _>>()?)
@@ -93,10 +104,11 @@ fn lines(package: &str, example: &str, args: &[&str]) -> Result<Vec<Value>> {
 
 fn kernel_rows(lines: &[Value]) -> Result<Vec<Row>> {
     let speed = |problem: &str, name: &str| {
-        let line = lines
+        lines
             .iter()
-            .find(|line| line["problem"] == problem && line["name"] == name);
-        line.and_then(|line| line["per_second"].as_f64())
+            .filter(|line| line["problem"] == problem && line["name"] == name)
+            .filter_map(|line| line["per_second"].as_f64())
+            .max_by(f64::total_cmp)
             .map(|speed| speed / 1e6)
     };
     let mut rows = Vec::new();
