@@ -119,7 +119,7 @@ async fn inside(seconds: u64) -> Result<serde_json::Value> {
             while Instant::now() < end {
                 let operation = |at: u64| {
                     let key = keys[(number + at as usize * 7) % keys.len()].clone();
-                    if at % 2 == 0 {
+                    if at.is_multiple_of(2) {
                         Operation::Get(key)
                     } else {
                         Operation::Put(key, Some(value.clone()))
@@ -159,7 +159,7 @@ fn request(number: u64, only_puts: bool) -> pb::PipelineRequest {
     use pb::operation::Operation;
     let operation = |at: u64| {
         let key = key(number * BATCH + at);
-        let operation = if at % 2 == 0 && !only_puts {
+        let operation = if at.is_multiple_of(2) && !only_puts {
             Operation::Get(key)
         } else {
             let value = Bytes::from_static(VALUE);

@@ -131,13 +131,13 @@ impl Args {
             plan::delays(&self.regions, &self.round_trips, self.delay)?
         };
         let mut paths = Vec::new();
-        for from in 0..ends {
+        for (from, row) in delays.iter().enumerate() {
             for to in (0..ends).filter(|to| *to != from) {
                 let back = from > to;
                 let loss = self.loss_back.filter(|_| back).unwrap_or(self.loss);
                 let shape = Shape {
                     bits_per_second: self.rate,
-                    delay: delays[from][to],
+                    delay: row[to],
                     queue_bytes: self.queue,
                     loss,
                 };
