@@ -101,7 +101,7 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
         System::Leases => Some("--leases"),
         System::Everywhere => Some("--everywhere"),
         System::Zones => Some("--zones"),
-        System::Quiesce => Some("--doze"),
+        System::Quiesce => Some("--quiesce"),
         System::Database => Some("--database"),
         System::Raft | System::Mapreduce | System::Geo | System::Shards | System::Lsp => None,
     };

@@ -125,6 +125,25 @@ pub fn report(failures: &[Failure]) -> String {
     lines.join("\n")
 }
 
+/// Whether the command line asks for the usage text.
+#[must_use]
+pub fn asks_for_help(words: &[String]) -> bool {
+    words.iter().any(|word| word == "--help" || word == "-h")
+}
+
+/// The usage text of [`main`]. A binary with more flags appends them.
+#[must_use]
+pub fn usage(default_count: u64) -> String {
+    format!(
+        "Run deterministic simulations. A failure exits with 1 and is saved in target/sim/.
+
+Options:
+  --seed S      Run one seed: decimal, or hexadecimal after 0x
+  --seeds N     Run N consecutive seeds [default: {default_count}]
+  --first S     The first of them [default: 0]"
+    )
+}
+
 /// The `main` of a simulator binary: sweeps the seeds that `words` name. The first failure is also
 /// written to `target/sim/<seed>/`.
 ///
@@ -137,6 +156,10 @@ pub fn main(
     words: &[String],
     default_count: u64,
 ) -> Result<ExitCode, String> {
+    if asks_for_help(words) {
+        println!("{}", usage(default_count));
+        return Ok(ExitCode::SUCCESS);
+    }
     let seeds = Seeds::parse(words, default_count)?;
     // A failed assertion is reported with its seed; one line of it is enough.
     std::panic::set_hook(Box::new(|panic| println!("{panic}")));
@@ -182,6 +205,24 @@ mod tests {
         assert_eq!(parse("--seed 0xffffffffffffffff"), Ok(vec![u64::MAX]));
         assert_eq!(parse("--seed"), Err("--seed needs a number".to_owned()));
         assert!(parse("--sed 1").unwrap_err().contains("unknown flag --sed"));
+    }
+
+    #[test]
+    fn help_runs_no_simulation() {
+        #[derive(Debug)]
+        struct Unused;
+        impl Scenario for Unused {
+            fn record(&self, _: u64) -> Run {
+                panic!("recorded a run")
+            }
+            fn sweep(&self, _: Seeds) -> Result<String, Vec<Failure>> {
+                panic!("ran a sweep")
+            }
+        }
+        for flag in ["--help", "-h"] {
+            let words = ["--seed", "1", flag].map(str::to_owned);
+            assert_eq!(main(&Unused, &words, 3), Ok(ExitCode::SUCCESS));
+        }
     }
 
     #[test]

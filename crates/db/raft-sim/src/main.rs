@@ -1,7 +1,4 @@
 //! `cargo xtask sim raft|leases|everywhere|zones|quiesce|database`: see [`sim::scenario::main`].
-//!
-//! `--regions N` measures lease policies between distant regions instead, with N clients.
-//! `--explore N` checks every run of N steps with read leases.
 
 #![expect(clippy::print_stdout, reason = "it reports on the terminal")]
 
@@ -14,8 +11,26 @@ use raft_sim::{ExploreOptions, Swarm, explore_read_leases, regions};
 /// The default number of seeds.
 const SEEDS: u64 = 100;
 
+const OPTIONS: &str = "
+  --steps N     End each run after N steps
+
+Scenarios other than plain Raft:
+  --leases      Leader leases
+  --everywhere  Read leases at followers
+  --zones       Zone-aware commits and leader placement
+  --quiesce     A mostly idle group that quiesces [alias: --doze]
+  --database    Idempotent writes, transactions, locks and watches
+
+Other modes, which take no further option:
+  --regions N   Measure lease policies between distant regions, with N clients
+  --explore N   Check every run of N steps with read leases";
+
 fn main() -> Result<ExitCode, String> {
     let mut words: Vec<_> = std::env::args().skip(1).collect();
+    if sim::scenario::asks_for_help(&words) {
+        println!("{}{OPTIONS}", sim::scenario::usage(SEEDS));
+        return Ok(ExitCode::SUCCESS);
+    }
     if let [flag, clients] = &words[..]
         && flag == "--regions"
     {
@@ -41,7 +56,7 @@ fn main() -> Result<ExitCode, String> {
             "--leases" => Swarm::Leases,
             "--everywhere" => Swarm::Everywhere,
             "--zones" => Swarm::Zones,
-            "--doze" => Swarm::Quiescence,
+            "--quiesce" | "--doze" => Swarm::Quiescence,
             "--database" => Swarm::Database,
             _ => return true,
         };

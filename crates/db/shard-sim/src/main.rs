@@ -1,6 +1,5 @@
 //! `cargo xtask sim shards`: see [`sim::scenario::main`].
-//!
-//! `--groups N` measures a cluster of that size instead, for `cargo xtask bench shard`.
+
 #![expect(clippy::print_stdout, reason = "it reports on the terminal")]
 
 use std::process::ExitCode;
@@ -10,8 +9,15 @@ use shard_sim::{REPLICAS, Scale, Swarm};
 /// The default number of seeds.
 const SEEDS: u64 = 1_000;
 
+const OPTIONS: &str = "
+  --groups N    As the only option: measure N groups, for `cargo xtask bench shard`";
+
 fn main() -> Result<ExitCode, String> {
     let words: Vec<_> = std::env::args().skip(1).collect();
+    if sim::scenario::asks_for_help(&words) {
+        println!("{}{OPTIONS}", sim::scenario::usage(SEEDS));
+        return Ok(ExitCode::SUCCESS);
+    }
     match &words[..] {
         [flag, groups] if flag == "--groups" => measure(sim::scenario::parse_seed(groups)?),
         _ => sim::scenario::main(&Swarm, &words, SEEDS),
