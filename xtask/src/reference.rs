@@ -15,12 +15,17 @@ use crate::sh;
 /// The options of every command, which the page lists only under `kontiki` itself.
 const GLOBAL_OPTIONS: [&str; 3] = ["--log-level", "--log-json", "-h, --help"];
 
-/// Writes the pages, or fails if one is stale.
+/// Builds the binary and calls [`generate`].
 pub(crate) fn run(check: bool) -> Result<()> {
     // With the features of the whole workspace, as the tests build it.
     let build = ["build", "--quiet", "--workspace", "--bin", "kontiki"];
     sh::run_cargo(&build, &[])?;
-    let binary = sh::root().join("target/debug/kontiki");
+    generate(check)
+}
+
+/// Writes the pages from the binary as last built, or with `check` fails if one is stale.
+pub(crate) fn generate(check: bool) -> Result<()> {
+    let binary = std::env::current_exe()?.with_file_name("kontiki");
     let mut page = String::from(
         "# Command line reference\n\nGenerated from `--help` by `cargo xtask docs`; do not edit. \
          Every command also takes `--log-level`, `--log-json` and `--help`.\n\n\

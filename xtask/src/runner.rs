@@ -19,6 +19,7 @@ use std::{env, thread};
 use anyhow::{Result, ensure};
 use clap::Args;
 
+use crate::reference;
 use crate::runner::attempt::{Attempt, Scratch};
 use crate::runner::background::Background;
 use crate::runner::discover::Test;
@@ -54,7 +55,8 @@ pub(crate) struct TestArgs {
     list: bool,
 }
 
-/// Builds and runs the selected tests, and the doctests if nothing was selected.
+/// Builds and runs the selected tests. The whole suite also runs the doctests, and checks that
+/// `docs/reference/` is current.
 pub(crate) fn run(args: &TestArgs) -> Result<()> {
     let mut tests = discover::tests(&args.package)?;
     tests.retain(|test| {
@@ -99,7 +101,11 @@ pub(crate) fn run(args: &TestArgs) -> Result<()> {
     }
     let background = background.finish();
     let tests = runner.report.summarize(started.elapsed());
-    background.and(tests)
+    background.and(tests)?;
+    if is_everything {
+        reference::generate(true)?;
+    }
+    Ok(())
 }
 
 /// How many tests run at once.
