@@ -167,8 +167,8 @@ impl Survivor {
         }
     }
 
-    /// Finds where its groups end before the corruption in its log, for [`Self::rank`]. The log is
-    /// copied into a temporary directory in `scratch`.
+    /// Finds each group's last entry before the corruption in the log, for [`Self::rank`]. The log
+    /// is copied into a temporary directory in `scratch`.
     ///
     /// # Errors
     ///
@@ -184,7 +184,8 @@ impl Survivor {
         Ok(())
     }
 
-    /// Orders survivors by the end of the usable part of their logs, and then intact ones last.
+    /// A sort key that is greatest for the best survivor: the term and index of the home group's
+    /// last usable entry, then whether the log is intact.
     #[must_use]
     pub fn rank(&self) -> (Option<(Term, LogIndex)>, bool) {
         self.rank_in(HOME_GROUP)

@@ -50,7 +50,7 @@ pub mod admin {
     }
 }
 
-/// Package `kontiki.lock.v1`: locks and their tokens.
+/// Package `kontiki.lock.v1`: locks and their fencing tokens.
 pub mod lock {
     /// The first version of the package.
     pub mod v1 {

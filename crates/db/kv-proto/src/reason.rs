@@ -10,11 +10,12 @@ use tonic::{Code, Status};
 /// The metadata key under which an error names the leader's gRPC listener.
 pub const LEADER_KEY: &str = "kontiki-leader";
 
-/// The metadata key under which a sharded cluster answers a write of a session with the adjacent
-/// slots that are in the group of its saved reply, as `FIRST-LAST`.
+/// The response metadata key for a session's idempotent write in a sharded cluster. Its value,
+/// `FIRST-LAST`, is the contiguous slot range around the saved reply that the same group owns.
 pub const SLOTS_KEY: &str = "kontiki-slots";
 
-/// The metadata key and value by which the server vouches that a failed write was not executed.
+/// The metadata key that the server sets to [`OUTCOME_REJECTED`] to guarantee that a failed write
+/// was not executed.
 pub const OUTCOME_KEY: &str = "kontiki-outcome";
 
 /// See [`OUTCOME_KEY`].
@@ -27,7 +28,7 @@ const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 /// The write may have been executed, or may still be.
 pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 
-/// The lock isn't held under the token that the request names.
+/// The lock is not held with the request's fencing token.
 pub const FENCED: &str = "FENCED";
 
 #[derive(Clone, PartialEq, Message)]

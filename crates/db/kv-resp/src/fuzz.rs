@@ -9,8 +9,8 @@ use resp::Decoder;
 
 use super::limits;
 
-/// Parses arbitrary requests. An accepted write must become exactly one command, a refused one
-/// none, and a read only reads. Every replica must be able to decode them.
+/// Parses arbitrary requests. An accepted write must produce exactly one command, a rejected write
+/// none, and a read only read commands. Every replica must be able to decode them.
 ///
 /// # Panics
 ///

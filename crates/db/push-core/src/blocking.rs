@@ -64,7 +64,7 @@ impl BlockingCommand {
         is_valid.then_some(command)
     }
 
-    /// Whether a probe can name all keys.
+    /// Returns true if the keys fit in one batch and none exceeds the key size limit.
     #[must_use]
     pub fn is_within_limits(&self) -> bool {
         let keys = self.keys();
@@ -113,9 +113,9 @@ impl BlockingCommand {
 
     /// The reads to repeat before taking from the key with this index, if the probe was not atomic.
     ///
-    /// A transaction may have pushed to an earlier key after that was read, and to this key before.
-    /// If the earlier keys are still empty now, they were empty while this key had its element.
-    /// Otherwise one of them is chosen, and rechecked in turn.
+    /// A transaction may have pushed to both an earlier key and the chosen key between their two
+    /// reads. If the earlier keys are still empty now, they were empty while the chosen key had its
+    /// element. Otherwise one of them is chosen, and rechecked in turn.
     #[must_use]
     pub fn recheck(&self, chosen: usize) -> Option<Vec<Command<'_>>> {
         if chosen == 0 || !self.wanted.is_counted() {

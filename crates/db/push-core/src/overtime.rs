@@ -38,8 +38,8 @@ impl Overtime {
         self.prospect = prospect;
     }
 
-    /// Whether a client that times out must attempt once more. The first of a queue need not: a
-    /// change would have woken it.
+    /// Returns true if a client that times out must make one more attempt. The head of a queue need
+    /// not if its last probe found nothing: a change would have woken it.
     #[must_use]
     pub fn needs_attempt(&self, is_behind: bool) -> bool {
         is_behind || self.prospect != Prospect::Nothing
@@ -52,8 +52,8 @@ impl Overtime {
         self.prospect == Prospect::Element
     }
 
-    /// The pause after an attempt that took nothing this long after the timeout; `None` if the
-    /// client gets a null reply.
+    /// The backoff after an attempt that took no element, `overtime` past the client's timeout;
+    /// `None` if the client gets a null reply instead.
     pub fn pause(&mut self, overtime: Duration) -> Option<Duration> {
         let is_hopeless = match self.prospect {
             Prospect::Nothing => true,

@@ -13,7 +13,7 @@ use kv_core::{Batch, Command, Deadline, Expiry, Reply};
 /// The bytes of keys whose changes are awaited. Further writes cancel nothing.
 const AWAITED_BYTES_MAX: usize = 1 << 20;
 
-/// One client's writes whose changes have not all arrived.
+/// The `NOLOOP` state of one client: its writes whose change events have not all arrived.
 #[derive(Debug, Default)]
 pub struct OwnWrites {
     /// The keys of the batch in flight.
@@ -32,7 +32,7 @@ struct Withheld {
 }
 
 impl OwnWrites {
-    /// Call it before a batch is submitted.
+    /// Records the keys that a batch may write. Call it before the batch is submitted.
     pub fn begin(&mut self, batch: &Batch) {
         for (command, _) in batch.each().filter(|it| !it.0.is_read_only()) {
             command.for_each_key(&mut |key| {
@@ -41,7 +41,8 @@ impl OwnWrites {
         }
     }
 
-    /// Takes a change, and whether the client would hear of it. Returns true to withhold it.
+    /// Records a change of `key`, and returns true to withhold its invalidation. `is_wanted` is
+    /// true if the client would otherwise receive that invalidation.
     pub fn withholds(&mut self, key: &[u8], is_wanted: bool) -> bool {
         if let Some(count) = self.awaited.get_mut(key) {
             *count -= 1;
@@ -59,7 +60,8 @@ impl OwnWrites {
         true
     }
 
-    /// Takes the batch's replies, or none if it failed. Returns the keys to invalidate after all.
+    /// Completes a batch; `replies` is empty if it failed. Returns the keys whose withheld
+    /// invalidations must be sent, because the replies do not account for all their changes.
     pub fn end(&mut self, batch: &Batch, replies: &[Reply]) -> Vec<Bytes> {
         let mut own = BTreeMap::<&[u8], usize>::new();
         for ((command, _), reply) in batch.each().zip(replies) {

@@ -36,8 +36,9 @@ impl PopSession {
         batch
     }
 
-    /// The request that frees the saved reply of the latest pop, which the node has received, if
-    /// that is worth a write. `key` is the pop's first key.
+    /// Builds the request that frees the latest pop's saved reply, once the node has received it.
+    /// `key` is the pop's first key. `None` if the reply is too small to be worth a write, or is
+    /// not saved in that key's slot.
     ///
     /// Large replies would otherwise fill the group's limit. The request may be lost, or overtaken by
     /// the next pop.

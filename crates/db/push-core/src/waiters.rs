@@ -32,7 +32,8 @@ pub enum Wanted {
 }
 
 impl Wanted {
-    /// Whether a probe counts the elements, of which each client takes its own.
+    /// Returns true if waiters consume the elements and so compete for them. A probe then counts
+    /// the elements.
     #[must_use]
     pub const fn is_counted(&self) -> bool {
         !matches!(self, Self::Entries)
@@ -44,7 +45,7 @@ impl Wanted {
 pub enum Prospect {
     /// The keys are empty, or their elements are not counted.
     Nothing,
-    /// The waiters ahead need all elements. Some of them may have popped and not left yet.
+    /// The waiters ahead need all elements. Some of them may have popped but are still queued.
     Outnumbered,
     /// An element remains.
     Element,
@@ -61,7 +62,7 @@ pub struct Waiter {
     pub keys: Vec<Bytes>,
 }
 
-/// One node's mirror of all wait queues. Methods that change it return the waiters to wake.
+/// One node's mirror of all wait queues. Methods that remove waiters return the waiters to wake.
 #[derive(Debug)]
 pub struct WaitQueues {
     node: NodeId,
@@ -84,8 +85,8 @@ impl WaitQueues {
         }
     }
 
-    /// Queues a client of this node behind all known waiters. `now_us` is the time of day, which
-    /// orders arrivals that have not heard of each other.
+    /// Queues a client of this node behind all known waiters. `now_us` is the wall-clock time,
+    /// which orders concurrent arrivals on different nodes.
     pub fn arrive(&mut self, now_us: u64, wanted: Wanted, keys: Vec<Bytes>) -> Ticket {
         let ticket = Ticket {
             stamp: now_us.max(self.clock.saturating_add(1)),
@@ -192,7 +193,7 @@ impl WaitQueues {
                 .any(|key| self.ahead(ticket, wanted, key).next().is_some())
     }
 
-    /// What a waiter can expect of the elements that each of its keys has.
+    /// Predicts whether an element will remain for a waiter, given each key's element count.
     #[must_use]
     pub fn prospect(&self, ticket: Ticket, available: &[u64]) -> Prospect {
         let total = available.iter().copied().fold(0, u64::saturating_add);

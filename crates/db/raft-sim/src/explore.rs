@@ -35,9 +35,9 @@ pub struct ExploreOptions {
     pub config: Config,
     /// The drift of each clock, in parts per million.
     pub rates_ppm: [i64; NODES],
-    /// The most steps from the initial state.
+    /// The maximum search depth, in steps from the initial state.
     pub depth: usize,
-    /// The most restarts, message losses, leadership transfers and writes.
+    /// The maximum numbers of restarts, message losses, leadership transfers and writes.
     pub budget: [u8; 4],
 }
 

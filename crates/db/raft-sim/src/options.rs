@@ -70,7 +70,7 @@ pub struct Options {
     pub keys: u8,
     /// The percentage of operations that are reads.
     pub read_percent: u64,
-    /// Users of the database, of each kind.
+    /// The number of database clients of each kind: sessions, lock holders and watches.
     pub users: u64,
     /// A planted bug in the database.
     pub planted: Planted,
@@ -304,8 +304,8 @@ impl Options {
         options
     }
 
-    /// Draws options for groups that quiesce: requests and faults are rare, and meet a quiesced
-    /// group.
+    /// Draws options for groups that quiesce: requests and faults are rare enough to arrive while
+    /// the group is quiesced.
     #[must_use]
     pub fn draw_dozing(seed: u64) -> Self {
         let draws = [Self::draw, Self::draw_leases, Self::draw_zones];

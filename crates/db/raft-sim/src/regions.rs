@@ -115,7 +115,7 @@ pub struct Failover {
     pub read: Duration,
     /// The time until another node acknowledged a write.
     pub write: Duration,
-    /// The thousandths of the reads in the new leader's first second that did not wait.
+    /// The share of reads in the new leader's first second that did not wait, per mille.
     pub at_once_per_mille: u32,
 }
 

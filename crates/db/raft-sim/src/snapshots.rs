@@ -83,7 +83,7 @@ impl Snapshots {
         self.index
     }
 
-    /// A chunk of a snapshot for a follower; a new one is taken when none is named.
+    /// Reads a snapshot chunk for a follower. Takes a new snapshot if no snapshot id is given.
     pub fn read(
         &mut self,
         context: &Context<'_, Packet>,

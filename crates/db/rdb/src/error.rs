@@ -30,7 +30,7 @@ pub enum Error {
     /// The visitor returned false.
     #[error("reading was stopped")]
     Stopped,
-    /// The source of the bytes failed.
+    /// The underlying reader returned an I/O error.
     #[error(transparent)]
     Io(std::io::Error),
 }

@@ -18,7 +18,7 @@ pub enum Event<'a> {
         database: u64,
         /// The key.
         name: &'a [u8],
-        /// Its deadline.
+        /// Its expiry time, in Unix milliseconds.
         expires_ms: Option<u64>,
     },
     /// A part of the current value.
@@ -43,9 +43,9 @@ pub enum Element<'a> {
     Member(&'a [u8]),
     /// A member of a sorted set and its score, which is not NaN.
     Scored(&'a [u8], f64),
-    /// A field of a hash, its value and its deadline.
+    /// A field of a hash, its value and its expiry time in Unix milliseconds.
     Field(&'a [u8], &'a [u8], Option<u64>),
-    /// An entry of a stream, with fields and values in turn. Ids ascend.
+    /// An entry of a stream, with alternating fields and values. Ids ascend.
     Entry(Id, &'a [&'a [u8]]),
     /// The counters of a stream.
     Stream(StreamState),
@@ -129,7 +129,7 @@ pub enum Unsupported {
     /// A value or auxiliary data of the module type with this name.
     #[error("data of the module type {0}")]
     Module(String),
-    /// A string or packed node of this length, which exceeds the caller's limit.
+    /// A string or encoded node (such as a listpack) of this length, above the caller's limit.
     #[error("a string of {0} bytes, which exceeds the size limit")]
     TooLong(u64),
     /// The feature that the text describes.

@@ -16,8 +16,8 @@ const CHECKSUM_VERSION: u16 = 5;
 /// `redis-cli --rdb -` leaves the delimiter of a diskless transfer after the dump.
 const DELIMITER_BYTES: usize = 40;
 
-/// Reads a dump to its end. `source` should be buffered. A string or packed node of more than
-/// `string_bytes_max` is skipped and reported.
+/// Reads a dump to its end. `source` should be buffered. A string or encoded node (such as a
+/// listpack) longer than `string_bytes_max` is skipped and reported.
 ///
 /// The checksum comes last, so a caller that must not act on corrupt data reads the dump twice.
 ///

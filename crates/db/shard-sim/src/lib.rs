@@ -83,13 +83,14 @@ pub enum Planted {
     ReplicaLags,
     /// A source that installs a snapshot during the copy sends only the changes that it tracked.
     SnapshotUnseen,
-    /// A passing migration is aborted without preventing a later take.
+    /// A migration is aborted during cutover without fencing the target, which can still take
+    /// ownership of the slots later.
     TakenLater,
     /// A cross-shard transaction ignores its idempotency key.
     NameDropped,
-    /// An abandoned prepared part is aborted without asking for the decision.
+    /// A participant aborts an abandoned prepared transaction without asking for the decision.
     DecisionUnasked,
-    /// An abandoned prepared part keeps its locks forever.
+    /// An abandoned prepared transaction keeps its locks forever.
     KeysHeldForEver,
     /// The first command of a pipeline races with the others.
     PipelineReordered,
@@ -97,9 +98,9 @@ pub enum Planted {
     KeyspaceScattered,
     /// A cross-shard read skips its second round.
     ReadUnvalidated,
-    /// A migration discards the source's prepared parts instead of waiting for their decisions.
+    /// A migration discards the source's prepared transactions instead of awaiting their decisions.
     LocksDiscarded,
-    /// An abandoned part of a parallel commit asks only the first key's slot for the decision.
+    /// Recovery of an abandoned parallel commit asks only the first key's slot for the decision.
     OneRecordAsked,
     /// A parallel commit neither checks nor writes its decision records.
     CommitUnrecorded,

@@ -29,7 +29,11 @@ async fn listen(
         buyer_address: address.clone(),
     };
     let wished = client.add_to_wish_list(wish).await?.into_inner();
-    ensure!(wished.reason.is_empty(), "no wish: {}", wished.reason);
+    ensure!(
+        wished.reason.is_empty(),
+        "cannot add to the wishlist: {}",
+        wished.reason
+    );
     let listen = pb::NotificationsRequest {
         address,
         ..pb::NotificationsRequest::default()
@@ -73,7 +77,11 @@ pub(super) async fn run(place: &PlaceArgs, count: u64) -> Result<Report> {
         uuid: stall.uuid,
     };
     let updated = stall.client.update_item(update).await?.into_inner();
-    ensure!(updated.reason.is_empty(), "no update: {}", updated.reason);
+    ensure!(
+        updated.reason.is_empty(),
+        "cannot update the item: {}",
+        updated.reason
+    );
     let mut times = Times::default();
     while let Some(heard) = hearing.join_next().await {
         times.took.push(heard??);

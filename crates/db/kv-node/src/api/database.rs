@@ -81,14 +81,15 @@ impl Database {
         self.home.node().config.log_format == LogFormat::Binary
     }
 
-    /// As [`Self::try_read`], for the keys that no undecided entry affects: at a new leader that
-    /// has no lease yet, and at a follower that holds a read lease.
+    /// As [`Self::try_read`], for keys unaffected by log entries whose outcome is still unknown: at
+    /// a new leader that has no lease yet, and at a follower that holds a read lease.
     #[must_use]
     pub fn try_inherited(&self) -> Option<InheritedGuard<'_>> {
         InheritedGuard::begin(&self.home.replica)
     }
 
-    /// Whether the lease policy gives this node read leases, so that its clients should stay.
+    /// Whether the lease policy gives this node read leases, so that its clients need not be
+    /// directed to the leader.
     #[must_use]
     pub fn takes_read_leases(&self) -> bool {
         self.home.node().is_on_roster()
@@ -166,7 +167,8 @@ impl Database {
         Ok(allowed.then_some(found))
     }
 
-    /// The time since 1970: by this node's clock, unless that is wrong. The caller may hold a view.
+    /// The Unix time by this node's clock, corrected for its offset from the cluster's time if that
+    /// exceeds one second. Safe to call while holding a view.
     #[must_use]
     pub fn time_of_day(&self) -> Duration {
         let own = Duration::from_nanos(clock::wall_nanos());
@@ -279,14 +281,16 @@ impl Database {
         self.home.run_bulk_read(read).await
     }
 
-    /// The group that has a key, as far as this node knows; `None` if there has only been one.
+    /// The group that owns a key, as far as this node knows; `None` if the cluster has never been
+    /// sharded.
     #[must_use]
     pub fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         let known = self.home.node().shards.known()?;
         Some(known.at(0).holder(kv_core::hash_slot(key)))
     }
 
-    /// The adjacent slots that are in the same group as a key; `None` if there has only been one.
+    /// The contiguous slot range around a key's slot that belongs to the same group; `None` if the
+    /// cluster has never been sharded.
     #[must_use]
     pub fn slots_around(&self, key: &[u8]) -> Option<core::ops::RangeInclusive<u16>> {
         let known = self.home.node().shards.known()?;

@@ -10,7 +10,8 @@ use crate::api::Database;
 use crate::node::handle::ReplicaHandle;
 
 /// Reads that see at least every write that was acknowledged before the first read of their group.
-/// They may miss later ones, so they suit a caller that validates them when it commits.
+/// They may miss later writes, so they suit an optimistic transaction, which validates its reads at
+/// commit.
 #[derive(Clone, Debug, Default)]
 pub struct LocalReads {
     /// `None` for a group that has no replica here, or whose barrier has failed.

@@ -94,8 +94,9 @@ impl Watch {
         self.next
     }
 
-    /// The next revisions, which may also contain changes of other keys, perhaps without their values.
-    /// After a quiet period it returns none, and the revision through which nothing has changed.
+    /// Waits for the next revisions. They may also contain changes of other keys, perhaps without
+    /// their values. After an idle period it returns a progress notification: no changes, only the
+    /// revision through which nothing has changed.
     ///
     /// # Errors
     ///

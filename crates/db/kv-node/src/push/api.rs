@@ -113,7 +113,8 @@ impl Database {
         Ok(feed::begin(&self.home).await?.places())
     }
 
-    /// Waits until this node follows all changes, which it starts to when a client tracks keys.
+    /// Waits until this node's change feed covers all groups. The feed runs while a client tracks
+    /// keys or keyspace events are enabled.
     ///
     /// # Errors
     ///

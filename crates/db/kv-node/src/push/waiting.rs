@@ -40,7 +40,8 @@ impl Waiting {
         self.hub.is_behind(self.ticket)
     }
 
-    /// What the client can expect of the elements that each key has.
+    /// Predicts whether an element will remain for this client once those ahead of it are served.
+    /// `available` is the number of elements in each key.
     #[must_use]
     pub fn prospect(&self, available: &[u64]) -> Prospect {
         self.hub.prospect(self.ticket, available)
@@ -62,7 +63,7 @@ impl Waiting {
         self.takes_surplus = true;
     }
 
-    /// As dropping it, but waits until all nodes know.
+    /// Leaves the wait queue, as dropping does, and waits until each peer acknowledges or fails.
     pub async fn leave(self) {
         for response in self.hub.leave(self.ticket) {
             // A peer that has failed forgets the waiters of this node.

@@ -195,7 +195,7 @@ impl Read for Supply {
     }
 }
 
-/// Why there is no snapshot of all groups.
+/// Why a snapshot of all groups could not be taken.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SupplyError {
     /// The write barrier could not be set.

@@ -18,12 +18,12 @@ pub struct ReadCheck {
 }
 
 impl ReadCheck {
-    /// A client was answered from the state at `index`.
+    /// Records that a client was answered from the state at `index`.
     pub fn tell(&mut self, index: LogIndex) {
         self.told = self.told.max(index);
     }
 
-    /// A client's write to a key was answered.
+    /// Records that a client's write to a key was acknowledged.
     pub fn tell_key(&mut self, key: Option<u8>, index: LogIndex) {
         if let Some(key) = key {
             let told = self.keys.entry(key).or_default();
@@ -37,12 +37,12 @@ impl ReadCheck {
         self.keys.get(&key).copied().unwrap_or_default()
     }
 
-    /// A new leader that has committed nothing yet, or the holder of a read lease, answered a read
-    /// of one key from the state at `index`. Other keys may have been written since.
+    /// Checks a single-key read that was served from the state at `index` by a new leader that has
+    /// committed nothing yet, or by a read lease holder. Other keys may have been written since.
     ///
     /// # Errors
     ///
-    /// If this key has been.
+    /// If the read is stale: `index` is below `floor`, the key's last acknowledged write.
     pub fn inherited(
         &self,
         node: NodeId,

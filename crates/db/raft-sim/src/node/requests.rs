@@ -61,7 +61,7 @@ impl RaftNode {
         }
     }
 
-    /// A local read, if the group's publication allows one: the value, the applied index, and
+    /// A local read, if the group's published state allows one: the value, the applied index, and
     /// whether only this key is known to be current, as in an inherited read or under a read lease.
     pub fn read_alone(
         &mut self,

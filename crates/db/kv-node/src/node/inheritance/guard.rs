@@ -9,8 +9,10 @@ use crate::node::inheritance::{Inheritance, Scope};
 use crate::node::read_lease::ReadLeaseGuard;
 use crate::node::replica::Replica;
 
-/// Permission to read the keys that no undecided entry affects. A new leader has it until it has a
-/// lease, and a follower while it holds a read lease.
+/// Permission to read the keys that no undecided entry (a log entry whose outcome this node does
+/// not know yet) affects.
+///
+/// A new leader has it until it has a lease, and a follower while it holds a read lease.
 ///
 /// Take a view, ask [`Self::settles`], read, ask [`Self::confirm`], and only then answer.
 #[derive(Debug)]
