@@ -86,7 +86,7 @@ enum Content {
 }
 
 #[derive(Clone, Debug)]
-struct Held {
+struct Versioned {
     /// 0 if the record does not exist.
     version: u64,
     content: Content,
@@ -108,9 +108,9 @@ pub struct Loaded {
 /// dropping all at once would stall every request.
 #[derive(Debug, Default)]
 pub(crate) struct Book {
-    new: BTreeMap<Key, Held>,
-    old: BTreeMap<Key, Held>,
-    gone: btree_map::IntoIter<Key, Held>,
+    new: BTreeMap<Key, Versioned>,
+    old: BTreeMap<Key, Versioned>,
+    gone: btree_map::IntoIter<Key, Versioned>,
 }
 
 impl Book {
@@ -119,10 +119,10 @@ impl Book {
             Some((bytes, version)) => (Content::Bytes(bytes), version),
             None => (Content::Absent, 0),
         };
-        self.hold(loaded.key, Held { version, content });
+        self.hold(loaded.key, Versioned { version, content });
     }
 
-    fn hold(&mut self, key: Key, held: Held) {
+    fn hold(&mut self, key: Key, held: Versioned) {
         self.old.remove(&key);
         self.new.insert(key, held);
     }
@@ -131,7 +131,7 @@ impl Book {
         self.new.contains_key(key) || self.old.contains_key(key)
     }
 
-    fn get(&mut self, key: &Key) -> Option<&mut Held> {
+    fn get(&mut self, key: &Key) -> Option<&mut Versioned> {
         if let Some(held) = self.old.remove(key) {
             self.new.insert(key.clone(), held);
         }
@@ -256,11 +256,11 @@ impl Round {
     pub(crate) fn settle(self, versions: &BTreeMap<Key, u64>, book: &mut Book) {
         for (key, record) in self.changes.writes {
             let held = match (record, versions.get(&key)) {
-                (Some(record), Some(&version)) => Held {
+                (Some(record), Some(&version)) => Versioned {
                     version,
                     content: Content::Record(record),
                 },
-                (None, _) => Held {
+                (None, _) => Versioned {
                     version: 0,
                     content: Content::Absent,
                 },

@@ -145,9 +145,9 @@ struct Facts {
 
 /// A posting: an item, and whether the word is in its name. Packed, as there are millions.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-struct Place(u64);
+struct Posting(u64);
 
-impl Place {
+impl Posting {
     fn new(item: u64, is_in_name: bool) -> Self {
         Self((item << 1) | u64::from(is_in_name))
     }
@@ -181,7 +181,7 @@ struct Score {
 /// A word's posting list, sorted by item id.
 #[derive(Debug)]
 struct Word {
-    places: Vec<Place>,
+    places: Vec<Posting>,
     /// Its position in the [`Spelling`].
     spelled: usize,
 }
@@ -252,7 +252,7 @@ impl Index {
             self.skus.insert(item.id, placement.sku.clone());
         }
         for (word, is_in_name) in words_of(item, &placement.sku) {
-            let place = Place::new(item.id, is_in_name);
+            let place = Posting::new(item.id, is_in_name);
             if let Some(Word { places, .. }) = self.words.get_mut(&*word) {
                 places.insert(places.partition_point(|other| *other < place), place);
                 continue;
@@ -283,7 +283,7 @@ impl Index {
             let Some(Word { places, spelled }) = self.words.get_mut(&*word) else {
                 continue;
             };
-            if let Ok(at) = places.binary_search(&Place::new(item.id, is_in_name)) {
+            if let Ok(at) = places.binary_search(&Posting::new(item.id, is_in_name)) {
                 places.remove(at);
             }
             if !places.is_empty() {
@@ -367,7 +367,7 @@ impl Index {
 
     /// Returns the weighted posting lists for a query word. Unless `is_whole`, it also matches by
     /// prefix or without its suffix, and failing that as a typo.
-    fn places(&self, wanted: &str, is_whole: bool) -> Vec<(&[Place], u16)> {
+    fn places(&self, wanted: &str, is_whole: bool) -> Vec<(&[Posting], u16)> {
         if is_whole {
             let found = self.words.get(wanted).into_iter();
             return found.map(|word| (&word.places[..], SAME)).collect();
@@ -400,7 +400,7 @@ impl Index {
 }
 
 /// Adds a query word's score to each matching item. Newly matched items are appended to `found`.
-fn count(turn: u8, places: &[(&[Place], u16)], scores: &mut [Score], found: &mut Vec<usize>) {
+fn count(turn: u8, places: &[(&[Posting], u16)], scores: &mut [Score], found: &mut Vec<usize>) {
     for (places, factor) in places {
         for place in *places {
             let score = &mut scores[place.item()];

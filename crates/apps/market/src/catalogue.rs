@@ -78,12 +78,12 @@ pub(crate) struct OfferPage {
 pub(crate) struct Catalogue {
     records: Records,
     known: RwLock<Cache>,
-    looked: Mutex<Option<Look>>,
+    looked: Mutex<Option<Refresh>>,
 }
 
 /// The start time and outcome of the last refresh.
 #[derive(Debug)]
-struct Look {
+struct Refresh {
     begun: Instant,
     outcome: Result<(), Refusal>,
 }
@@ -305,7 +305,7 @@ impl Catalogue {
         }
         let begun = Instant::now();
         let outcome = self.look().await;
-        *looked = Some(Look {
+        *looked = Some(Refresh {
             begun,
             outcome: outcome.clone(),
         });

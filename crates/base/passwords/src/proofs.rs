@@ -30,10 +30,10 @@ type Mark = [u8; 16];
 
 /// The process's cache of verified passwords.
 #[derive(Debug)]
-pub struct Proofs(Mutex<Known>);
+pub struct Proofs(Mutex<Cache>);
 
 #[derive(Debug)]
-struct Known {
+struct Cache {
     by_hash: Option<HashMap<Id, Proof>>,
     /// The entries by sequence number, oldest first.
     order: BTreeMap<u64, Id>,
@@ -53,7 +53,7 @@ static SHARED: Proofs = Proofs::new();
 
 impl Proofs {
     const fn new() -> Self {
-        Self(Mutex::new(Known {
+        Self(Mutex::new(Cache {
             by_hash: None,
             order: BTreeMap::new(),
             count: 0,
@@ -122,7 +122,7 @@ impl Proofs {
     }
 }
 
-impl Known {
+impl Cache {
     fn get(&self, id: Id) -> Option<Mark> {
         Some(self.by_hash.as_ref()?.get(&id)?.mark)
     }

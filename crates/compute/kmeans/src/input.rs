@@ -14,7 +14,7 @@ pub(crate) mod cells;
 pub(crate) mod columns;
 mod comments;
 mod dataset;
-pub(crate) mod look;
+pub(crate) mod detect;
 pub(crate) mod npy;
 pub(crate) mod numbers;
 mod parquet;

@@ -3,7 +3,7 @@
 //! A node streams its snapshot, which is verified, compressed and written here. The backup gets its
 //! name only once it is complete and synced.
 
-mod look;
+mod inspect;
 mod place;
 pub(crate) mod restore;
 mod users;
@@ -54,7 +54,7 @@ Examples:
 )]
 pub(crate) struct BackupArgs {
     #[command(subcommand)]
-    look: Option<look::Inspect>,
+    inspect: Option<inspect::Inspect>,
     #[arg(
         required = true,
         value_name = "FILE|URL",
@@ -72,8 +72,8 @@ pub(crate) struct BackupArgs {
 }
 
 pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
-    if let Some(look) = args.look {
-        return spawn_blocking(move || look::run(look)).await?;
+    if let Some(inspect) = args.inspect {
+        return spawn_blocking(move || inspect::run(inspect)).await?;
     }
     let place = Place::new(&args.to.context("the location is required")?)?;
     let (checked, force) = (place.clone(), args.force);

@@ -15,11 +15,11 @@ use crate::error::Hint;
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WalArgs {
     #[command(subcommand)]
-    look: Look,
+    look: Inspect,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum Look {
+enum Inspect {
     /// Print every record: votes, entries, and the commands in them.
     ///
     /// Nothing is locked or changed, so it works beside a running node, whose newest writes may
@@ -43,14 +43,14 @@ enum Look {
 
 pub(crate) fn run(args: WalArgs) -> Result<ExitCode> {
     match args.look {
-        Look::Dump { dir, full } => {
+        Inspect::Dump { dir, full } => {
             let extent = if full { Extent::Full } else { Extent::Brief };
             let dir = log_dir(&dir)?;
             let mut out = BufWriter::new(io::stdout().lock());
             wal::dump(&dir, &LogText { extent }, &mut out)?;
             out.flush().context("could not print")?;
         }
-        Look::Check { dir } => check(&log_dir(&dir)?)?,
+        Inspect::Check { dir } => check(&log_dir(&dir)?)?,
     }
     Ok(ExitCode::SUCCESS)
 }

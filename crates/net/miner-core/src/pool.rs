@@ -22,7 +22,7 @@ use crate::planted::planted;
 use crate::record::JobRecord;
 use crate::submission::{Submission, SubmitError, puzzle};
 use job::{Job, Owner};
-use results::Held;
+use results::PendingClaim;
 use worker::{Range, Worker};
 
 stdx::id! {
@@ -208,7 +208,7 @@ pub struct Pool {
     workers: BTreeMap<WorkerId, Worker>,
     /// The assigned ranges. Invariant: a live range's chunk lists it as a holder.
     ranges: BTreeMap<RangeId, Range>,
-    checks: BTreeMap<CheckId, Held>,
+    checks: BTreeMap<CheckId, PendingClaim>,
     actions: VecDeque<Action>,
     counters: Counters,
     next_id: u64,

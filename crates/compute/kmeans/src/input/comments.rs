@@ -5,7 +5,7 @@
 
 use crate::input::cells::{self, is_missing, is_number};
 use crate::input::columns::Reading;
-use crate::input::look::{Line, Shape, is_blank};
+use crate::input::detect::{Line, Shape, is_blank};
 
 /// Whether a line starts with `#`, and not with a spreadsheet error such as `#N/A`.
 pub(crate) fn has_mark(line: &[u8]) -> bool {

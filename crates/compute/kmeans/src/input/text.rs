@@ -8,7 +8,7 @@ use mapreduce_data::{Compression, CsvOptions, Encoding, Found, Reader, Split, fi
 
 use crate::input::cells::{Cells, Decimal, Row};
 use crate::input::columns::Reading;
-use crate::input::look::{self, LINES_LOOKED_AT, Line, Look, Wrong, is_blank, is_empty_row};
+use crate::input::detect::{self, Detected, Line, SAMPLE_LINES, Wrong, is_blank, is_empty_row};
 use crate::input::{Facts, Format, InputError, MISSING_HINT, Segment, comments, numbers};
 
 /// How a file of lines is read.
@@ -62,21 +62,22 @@ pub(crate) fn inspect(
         .map(|note| format!("is {note}"))
         .collect();
     let lines = first_lines(&mut reader)?;
-    let look = look::look(&lines, reading).map_err(|Wrong { offset, what }| match offset {
-        Some(offset) => at_line(&segment(&text), &text, offset, what),
-        None => InputError::file(&found.location, what),
-    })?;
-    let Some(look) = look else {
+    let detected =
+        detect::detect(&lines, reading).map_err(|Wrong { offset, what }| match offset {
+            Some(offset) => at_line(&segment(&text), &text, offset, what),
+            None => InputError::file(&found.location, what),
+        })?;
+    let Some(detected) = detected else {
         return Ok(None);
     };
-    let Look {
+    let Detected {
         start,
         cells,
         dimension,
         names,
         header,
         mut notes,
-    } = look;
+    } = detected;
     notes.splice(0..0, said);
     text.header = start;
     if is_plain {
@@ -119,7 +120,7 @@ fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
         for (offset, text) in block.records() {
             if comments::has_mark(text) {
                 marked += 1;
-                if marked > LINES_LOOKED_AT {
+                if marked > SAMPLE_LINES {
                     continue;
                 }
             } else if is_blank(text) && !text.contains(&b'\t') {
@@ -131,7 +132,7 @@ fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
                 offset,
                 text: text.to_vec(),
             });
-            if plain == LINES_LOOKED_AT {
+            if plain == SAMPLE_LINES {
                 return Ok(lines);
             }
         }

@@ -122,13 +122,13 @@ pub(super) fn moved(configuration: &Configuration) -> Option<String> {
 /// Displays the progress of slot and replica migration.
 #[derive(Debug)]
 pub(crate) struct Display {
-    place: Place,
+    place: Output,
     /// The slots and bytes migrated, the groups that move, and when these counts last changed.
     moved: ((u64, u64, u64), Instant),
 }
 
 #[derive(Debug)]
-enum Place {
+enum Output {
     Bar(ProgressBar),
     Lines { last: Instant, text: String },
 }
@@ -138,9 +138,9 @@ impl Display {
         let place = if std::io::stderr().is_terminal() {
             let style = ProgressStyle::with_template("{bar:40} {percent:>3}% {msg}");
             let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
-            Place::Bar(ProgressBar::new(0).with_style(style))
+            Output::Bar(ProgressBar::new(0).with_style(style))
         } else {
-            Place::Lines {
+            Output::Lines {
                 last: Instant::now(),
                 text: String::new(),
             }
@@ -177,7 +177,7 @@ impl Display {
         }
         let words = words.join("; ");
         match &mut self.place {
-            Place::Bar(bar) => {
+            Output::Bar(bar) => {
                 // Copying bytes dominates the time, so progress is in bytes if there are any.
                 let (done, left) = match all.bytes + all.bytes_left {
                     0 => (all.slots, all.slots_left),
@@ -187,7 +187,7 @@ impl Display {
                 bar.set_position(done);
                 bar.set_message(words);
             }
-            Place::Lines { last, text } => {
+            Output::Lines { last, text } => {
                 if last.elapsed() >= LINE_EVERY && words != *text {
                     note!("{words}");
                     (*last, *text) = (Instant::now(), words);
@@ -197,7 +197,7 @@ impl Display {
     }
 
     pub(crate) fn end(&self) {
-        if let Place::Bar(bar) = &self.place {
+        if let Output::Bar(bar) = &self.place {
             bar.finish_and_clear();
         }
     }

@@ -21,7 +21,7 @@ pub struct Watch {
     client: Client,
     prefix: Bytes,
     /// The position in each group, by group number. Empty: start with the next change.
-    places: BTreeMap<u64, Place>,
+    places: BTreeMap<u64, GroupPosition>,
     /// Identifies the cluster that `places` belong to; empty before the first answer.
     origin: Bytes,
     call: Option<(Target, Streaming<WatchResponse>)>,
@@ -57,7 +57,7 @@ impl Gone {
 
 /// The watch's position in one group.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct GroupPosition {
     /// The first revision that has not been fully delivered.
     from: u64,
     /// The number of that revision's changes already delivered.
@@ -66,7 +66,7 @@ struct Place {
     skip: usize,
 }
 
-impl Place {
+impl GroupPosition {
     const fn new(from: u64) -> Self {
         let (known, skip) = (0, 0);
         Self { from, known, skip }
@@ -95,7 +95,7 @@ impl Client {
             client: self.clone(),
             prefix: prefix.into(),
             places: places
-                .map(|(group, from)| (group, Place::new(from)))
+                .map(|(group, from)| (group, GroupPosition::new(from)))
                 .collect(),
             origin: Bytes::new(),
             call: None,
@@ -224,10 +224,10 @@ impl Watch {
         }
         for begun in &answer.places {
             let place = self.places.entry(begun.group);
-            place.or_insert_with(|| Place::new(begun.revision));
+            place.or_insert_with(|| GroupPosition::new(begun.revision));
         }
         let place = self.places.entry(answer.group.max(HOME));
-        let place = place.or_insert(Place::new(0));
+        let place = place.or_insert(GroupPosition::new(0));
         let known = place.skip.min(answer.changes.len());
         answer.changes.drain(..known);
         place.skip -= known;

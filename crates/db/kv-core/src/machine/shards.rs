@@ -48,7 +48,7 @@ pub(super) struct Shards {
     /// Migrations in flight, by number.
     pub(super) in_flight: BTreeMap<u64, Participation>,
     /// Prepared parts, by transaction id.
-    parts: BTreeMap<Box<[u8]>, Held>,
+    parts: BTreeMap<Box<[u8]>, PreparedPart>,
     /// Their key locks. A key in a slot that its own part has locked needs none.
     keys: BTreeSet<Box<[u8]>>,
     /// Their slot locks, by transaction id. No two overlap.
@@ -84,7 +84,7 @@ impl Participation {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-struct Held {
+struct PreparedPart {
     decider: u16,
     slot: u16,
     since_ms: u64,
@@ -94,7 +94,7 @@ struct Held {
     compared: BTreeSet<Box<[u8]>>,
 }
 
-impl Held {
+impl PreparedPart {
     fn transaction(&self) -> Transaction<'_> {
         take_transaction(&mut &*self.part).expect("it was decoded when it was kept")
     }
@@ -131,7 +131,7 @@ impl Shards {
 
     /// The prepared part of a transaction.
     pub(super) fn prepared(&self, id: &[u8]) -> Option<Transaction<'_>> {
-        self.parts.get(id).map(Held::transaction)
+        self.parts.get(id).map(PreparedPart::transaction)
     }
 
     /// The error for a command that cannot run here, if any.
@@ -273,7 +273,7 @@ impl Shards {
             let (decider, slot) = (take_slot(input)?, take_slot(input)?);
             let since_ms = take_number(input, "a time")?;
             let part = take_string(input, "a part", BATCH_BYTES_MAX)?;
-            let held = Held {
+            let held = PreparedPart {
                 decider,
                 slot,
                 since_ms,
@@ -286,7 +286,13 @@ impl Shards {
         Ok(shards)
     }
 
-    fn keep(&mut self, id: &[u8], mut held: Held, part: &Transaction<'_>, lock: Option<SlotLock>) {
+    fn keep(
+        &mut self,
+        id: &[u8],
+        mut held: PreparedPart,
+        part: &Transaction<'_>,
+        lock: Option<SlotLock>,
+    ) {
         let compares = part.compares.iter();
         let compares = compares.filter(|it| **it != Compare::anchor(it.key));
         held.compared = compares.map(|it| it.key.into()).collect();
@@ -298,7 +304,7 @@ impl Shards {
         self.slot_locks.extend(lock.map(|lock| (id.into(), lock)));
     }
 
-    fn let_go(&mut self, id: &[u8]) -> Option<(Held, Option<SlotLock>)> {
+    fn let_go(&mut self, id: &[u8]) -> Option<(PreparedPart, Option<SlotLock>)> {
         let held = self.parts.remove(id)?;
         let lock = self.slot_locks.remove(id);
         self.bytes -= id.len() + held.part.len();

@@ -13,7 +13,7 @@ use crate::pool::{Action, CheckId, Claim, DropReason, JobId, Pool, RangeId, Work
 
 /// A claim that counts once a check has passed.
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
+pub(crate) struct PendingClaim {
     pub(crate) job: JobId,
     pub(crate) worker: WorkerId,
     nonces: Nonces,
@@ -189,7 +189,7 @@ impl Pool {
             _ => Expected::NothingBelow(claim.best),
         };
         let check = CheckId::new(self.fresh_id());
-        let held = Held {
+        let held = PendingClaim {
             job,
             worker,
             nonces,
@@ -215,7 +215,7 @@ impl Pool {
         let Some(held) = self.checks.remove(&check) else {
             return;
         };
-        let Held {
+        let PendingClaim {
             job: id,
             worker,
             nonces,

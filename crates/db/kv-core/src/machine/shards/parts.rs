@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 
 use super::slot_lock::{Scoped, SlotLock};
-use super::{Held, PREFETCHED_MAX, Shards, for_each_key, for_each_unlocked_key};
+use super::{PREFETCHED_MAX, PreparedPart, Shards, for_each_key, for_each_unlocked_key};
 use crate::codec::shards::{put_intent, take_intent};
 use crate::codec::transaction::put_transaction;
 use crate::command::Command;
@@ -124,7 +124,7 @@ impl StateMachine {
             if shards.bytes + encoded.len() > PARTS_BYTES_MAX {
                 return Ok(Reply::Error(ReplyError::Held));
             }
-            let held = Held {
+            let held = PreparedPart {
                 decider,
                 slot,
                 since_ms,

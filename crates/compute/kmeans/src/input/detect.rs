@@ -10,7 +10,7 @@ use crate::input::columns::{Columns, Header, Reading, aside, check_column, doubt
 use crate::input::{comments, numbers};
 
 /// The number of lines that are sampled.
-pub(super) const LINES_LOOKED_AT: usize = 200;
+pub(super) const SAMPLE_LINES: usize = 200;
 /// The limit on title lines above a table.
 const TITLES_MAX: usize = 10;
 /// A column that counts up over this many lines is reported as a likely row index.
@@ -25,7 +25,7 @@ pub(crate) struct Line {
 
 /// The detected layout.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Look {
+pub(crate) struct Detected {
     /// The offset of the first point.
     pub(crate) start: u64,
     /// `None` if the lines hold only numbers, which allows the fast path.
@@ -90,49 +90,51 @@ struct Table<'a> {
 }
 
 /// Inspects the first lines of a file; `None` if it has no points.
-pub(crate) fn look(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
+pub(crate) fn detect(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Wrong> {
     let with_marked = comments::table_lines(lines, reading, true);
     let without = comments::table_lines(lines, reading, false);
-    let found = match look_at(&with_marked, reading) {
+    let found = match detect_in(&with_marked, reading) {
         found if with_marked.len() == without.len() => found,
-        Ok(Some(look)) if look.cells.as_ref().is_some_and(Cells::starts_with_id) => Ok(Some(look)),
-        found => match look_at(&without, reading) {
+        Ok(Some(detected)) if detected.cells.as_ref().is_some_and(Cells::starts_with_id) => {
+            Ok(Some(detected))
+        }
+        found => match detect_in(&without, reading) {
             Ok(None) => found,
             other => other,
         },
     };
-    let Some(mut look) = found? else {
+    let Some(mut detected) = found? else {
         return Ok(None);
     };
     // Empty rows between the header and the first point are rows of missing values.
-    let width = look
+    let width = detected
         .cells
         .as_ref()
-        .map_or(look.dimension, |cells| cells.width);
-    let first = look.start;
+        .map_or(detected.dimension, |cells| cells.width);
+    let first = detected.start;
     for line in lines.iter().rev().filter(|line| line.offset < first) {
         if !is_empty_row(&line.text, width) {
             break;
         }
-        look.start = line.offset;
+        detected.start = line.offset;
     }
-    let marked = lines.iter().filter(|line| line.offset >= look.start);
+    let marked = lines.iter().filter(|line| line.offset >= detected.start);
     for line in marked.filter(|line| comments::has_mark(&line.text)) {
-        let note = match &look.cells {
+        let note = match &detected.cells {
             Some(cells) if cells.is_marked_row(&line.text) => {
                 "has rows whose first field starts with `#`; they are read as data"
             }
             _ => "has comment lines (`#`) among its rows; they get no assignment",
         };
-        if !look.notes.iter().any(|known| known == note) {
-            look.notes.push(note.to_owned());
+        if !detected.notes.iter().any(|known| known == note) {
+            detected.notes.push(note.to_owned());
         }
     }
-    Ok(Some(look))
+    Ok(Some(detected))
 }
 
 /// The same for lines without comments.
-fn look_at(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
+fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Wrong> {
     let Some(table) = Table::of(lines, reading) else {
         return Ok(None);
     };
@@ -149,7 +151,7 @@ fn look_at(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
     };
     let points = &table.rows[first..];
     if let Some(dimension) = table.mixed(first, reading)? {
-        return Ok(Some(Look {
+        return Ok(Some(Detected {
             start: table.lines[first].offset,
             cells: None,
             dimension,
@@ -160,7 +162,7 @@ fn look_at(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
     }
     let aside = aside(&columns, points, is_index_unnamed, &mut notes);
     let take = columns.choose(reading, &aside)?;
-    let has_more = lines.len() >= LINES_LOOKED_AT;
+    let has_more = lines.len() >= SAMPLE_LINES;
     for &at in &take {
         check_column(&columns, (points, has_more), at, take.len()).map_err(|what| Wrong {
             offset: Some(table.lines[first].offset),
@@ -194,7 +196,7 @@ fn look_at(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
             _ => format!("has decimal commas and {between} between columns"),
         });
     }
-    Ok(Some(Look {
+    Ok(Some(Detected {
         start: table.lines[first].offset,
         dimension: cells.take.len(),
         names: columns.names_of(&cells.take),
@@ -570,13 +572,13 @@ mod tests {
     /// The first point's line, counted from 0, the coordinates' indexes, and their names.
     fn found(text: &str, reading: &Reading) -> Result<(usize, Vec<usize>, String), String> {
         let lines = lines(text);
-        let look = look(&lines, reading).map_err(|wrong| wrong.what)?;
-        let look = look.ok_or("nothing")?;
-        let start = lines.iter().position(|line| line.offset == look.start);
-        let take = look
+        let detected = detect(&lines, reading).map_err(|wrong| wrong.what)?;
+        let detected = detected.ok_or("nothing")?;
+        let start = lines.iter().position(|line| line.offset == detected.start);
+        let take = detected
             .cells
-            .map_or_else(|| (0..look.dimension).collect(), |cells| cells.take);
-        Ok((start.unwrap(), take, look.names.join(" ")))
+            .map_or_else(|| (0..detected.dimension).collect(), |cells| cells.take);
+        Ok((start.unwrap(), take, detected.names.join(" ")))
     }
 
     #[track_caller]
@@ -622,7 +624,7 @@ mod tests {
             ("a,b,\n1.5,2,0\n3.5,4,1", "--drop 3"),
             ("a,id\n7,1\n7,2\n7,3\n7,4\n7,5", "--drop id"),
         ] {
-            let found = look(&lines(text), &Reading::default()).map_err(|wrong| wrong.what);
+            let found = detect(&lines(text), &Reading::default()).map_err(|wrong| wrong.what);
             let notes = found.unwrap().unwrap().notes;
             assert!(notes.iter().any(|it| it.ends_with(advice)), "{notes:?}");
         }
