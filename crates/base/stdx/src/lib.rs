@@ -28,6 +28,7 @@ pub mod error;
 mod fingerprint;
 mod id;
 mod instant;
+pub mod leb128;
 mod prng;
 
 pub use backoff::Backoff;

@@ -145,12 +145,8 @@ pub fn split_records(mut records: &[u8], bytes_max: usize) -> impl Iterator<Item
 }
 
 /// Appends a number in LEB128.
-pub fn put_varint(buf: &mut impl BufMut, mut number: u64) {
-    while number >= 0x80 {
-        buf.put_u8(0x80 | number.to_le_bytes()[0] & 0x7f);
-        number >>= 7;
-    }
-    buf.put_u8(number.to_le_bytes()[0]);
+pub fn put_varint(buf: &mut impl BufMut, number: u64) {
+    stdx::leb128::write(number, |byte| buf.put_u8(byte));
 }
 
 fn varint_len(number: u64) -> usize {
@@ -174,19 +170,9 @@ pub fn split_varint(input: &[u8]) -> Option<(u64, &[u8])> {
     }
 }
 
+/// A separate function, so that the inlined short cases stay small.
 fn split_long_varint(input: &[u8]) -> Option<(u64, &[u8])> {
-    let mut number = 0_u64;
-    for (position, &byte) in input.iter().enumerate().take(10) {
-        let bits = u64::from(byte & 0x7f);
-        if position == 9 && bits > 1 {
-            return None;
-        }
-        number |= bits << (7 * position);
-        if byte < 0x80 {
-            return Some((number, &input[position + 1..]));
-        }
-    }
-    None
+    stdx::leb128::split(input).ok()
 }
 
 #[cfg(test)]

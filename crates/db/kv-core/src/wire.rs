@@ -1,6 +1,7 @@
 //! The primitives of the binary form, and the codecs of an opcode's fields. See [`crate::codec`].
 
 use bytes::{BufMut, BytesMut};
+use stdx::leb128::{self, Malformed};
 
 use crate::limits::{COMMAND_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::slot::SLOT_COUNT;
@@ -42,12 +43,8 @@ pub enum DecodeError {
 
 /// `put_u8` is not inlined, and would call `memcpy` for each byte.
 #[inline]
-pub(crate) fn put_number(buf: &mut BytesMut, mut number: u64) {
-    while number >= 0x80 {
-        buf.extend_from_slice(&[0x80 | number.to_le_bytes()[0] & 0x7f]);
-        number >>= 7;
-    }
-    buf.extend_from_slice(&[number.to_le_bytes()[0]]);
+pub(crate) fn put_number(buf: &mut BytesMut, number: u64) {
+    leb128::write(number, |byte| buf.extend_from_slice(&[byte]));
 }
 
 #[inline]
@@ -75,30 +72,23 @@ pub(crate) fn take_i64(input: &mut &[u8], what: &'static str) -> Result<i64, Dec
 
 #[inline]
 pub(crate) fn take_number(input: &mut &[u8], what: &'static str) -> Result<u64, DecodeError> {
-    let first = take_u8(input, what)?;
-    if first < 0x80 {
-        return Ok(u64::from(first));
+    if let [first @ ..0x80, rest @ ..] = *input {
+        *input = rest;
+        return Ok(u64::from(*first));
     }
-    take_long_number(first, input, what)
+    take_long_number(input, what)
 }
 
-fn take_long_number(first: u8, input: &mut &[u8], what: &'static str) -> Result<u64, DecodeError> {
-    let mut number = u64::from(first & 0x7f);
-    for shift in (7..64).step_by(7) {
-        let byte = take_u8(input, what)?;
-        let bits = u64::from(byte & 0x7f);
-        if shift == 63 && bits > 1 {
-            break;
-        }
-        number |= bits << shift;
-        if byte < 0x80 {
-            return Ok(number);
-        }
-    }
-    Err(DecodeError::Unknown {
-        what: "number",
-        value: number,
-    })
+fn take_long_number(input: &mut &[u8], what: &'static str) -> Result<u64, DecodeError> {
+    let (number, rest) = leb128::split(input).map_err(|error| match error {
+        Malformed::Truncated => DecodeError::Truncated { what },
+        Malformed::Overflow(value) => DecodeError::Unknown {
+            what: "number",
+            value,
+        },
+    })?;
+    *input = rest;
+    Ok(number)
 }
 
 #[inline]

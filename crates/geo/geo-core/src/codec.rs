@@ -49,15 +49,8 @@ impl Writer {
         self.out.into()
     }
 
-    pub(crate) fn number(&mut self, mut number: u64) {
-        loop {
-            let [low, ..] = number.to_le_bytes();
-            number >>= 7;
-            if number == 0 {
-                return self.out.push(low);
-            }
-            self.out.push(low | 0x80);
-        }
+    pub(crate) fn number(&mut self, number: u64) {
+        stdx::leb128::write(number, |byte| self.out.push(byte));
     }
 
     /// A signed number in zigzag encoding.
@@ -193,19 +186,9 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn number(&mut self, place: &'static str) -> Result<u64, Malformed> {
-        let mut number = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.take(1, place)?[0];
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                break;
-            }
-            number |= bits << shift;
-            if byte < 0x80 {
-                return Ok(number);
-            }
-        }
-        Err(Malformed { place })
+        let (number, rest) = stdx::leb128::split(self.rest).map_err(|_| Malformed { place })?;
+        self.rest = rest;
+        Ok(number)
     }
 
     pub(crate) fn signed(&mut self, place: &'static str) -> Result<i64, Malformed> {

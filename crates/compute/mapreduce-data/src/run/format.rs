@@ -132,12 +132,8 @@ pub(crate) fn encode_lengths(into: &mut Vec<u8>, key: usize, value: usize) {
 }
 
 #[inline]
-fn encode_length(into: &mut Vec<u8>, mut length: usize) {
-    while length >= 0x80 {
-        into.push(length.to_le_bytes()[0] | 0x80);
-        length >>= 7;
-    }
-    into.push(length.to_le_bytes()[0]);
+fn encode_length(into: &mut Vec<u8>, length: usize) {
+    stdx::leb128::write(length as u64, |byte| into.push(byte));
 }
 
 /// The offsets of the key, the value and the end of the pair at `at`; `None` if it is truncated.
@@ -156,14 +152,10 @@ fn decode_length(data: &[u8], at: usize) -> Option<(usize, usize)> {
     if first < 0x80 {
         return Some((usize::from(first), at + 1));
     }
-    let mut length = usize::from(first & 0x7f);
-    for (index, byte) in data.get(at + 1..)?.iter().take(3).enumerate() {
-        length |= usize::from(byte & 0x7f) << (7 * (index + 1));
-        if *byte < 0x80 {
-            return Some((length, at + index + 2));
-        }
-    }
-    None
+    // A length takes at most four bytes.
+    let end = data.len().min(at + 4);
+    let (length, rest) = stdx::leb128::split(&data[at..end]).ok()?;
+    Some((usize::try_from(length).ok()?, end - rest.len()))
 }
 
 #[cfg(test)]

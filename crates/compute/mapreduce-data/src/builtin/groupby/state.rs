@@ -290,12 +290,8 @@ fn write_varint(mut number: u128, out: &mut Vec<u8>) {
         out.extend_from_slice(&(bits | CONTINUED).to_le_bytes());
         number >>= 56;
     }
-    let mut number = (number & 0x00ff_ffff_ffff_ffff) as u64;
-    while number >= 0x80 {
-        out.push((number & 0x7f) as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push((number & 0x7f) as u8);
+    let number = (number & 0x00ff_ffff_ffff_ffff) as u64;
+    stdx::leb128::write(number, |byte| out.push(byte));
 }
 
 #[inline(always)]

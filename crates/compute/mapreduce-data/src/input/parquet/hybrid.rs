@@ -70,15 +70,12 @@ impl Hybrid {
     }
 
     fn next_run(&mut self) -> Result<()> {
-        let mut header = 0;
-        for shift in (0..35).step_by(7) {
-            let byte = *self.bytes.get(self.next).ok_or_else(truncated)?;
-            self.next += 1;
-            header |= usize::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                break;
-            }
-        }
+        // A header takes at most five bytes.
+        let end = self.bytes.len().min(self.next + 5);
+        let input = self.bytes.get(self.next..end).ok_or_else(truncated)?;
+        let (header, rest) = stdx::leb128::split(input).map_err(|_| truncated())?;
+        let header = usize::try_from(header).map_err(|_| truncated())?;
+        self.next = end - rest.len();
         self.bit = self.next * 8;
         if header & 1 == 1 {
             (self.left, self.repeated) = (header / 2 * 8, None);
