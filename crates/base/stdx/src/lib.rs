@@ -1,8 +1,8 @@
 //! Foundation types for all Kontiki crates: ids, time, seeded randomness, sizes and backoff.
 //!
-//! Nothing here does I/O, reads a clock or starts a thread. The protocol crates (`raft`, `kv-core`,
-//! ...) can therefore be pure state machines that both a simulator and a real node drive: the
-//! caller passes in an [`Instant`] for the time and a seed for randomness.
+//! Except for [`random_id`], nothing here does I/O, reads a clock or starts a thread. The protocol
+//! crates (`raft`, `kv-core`, ...) can therefore be pure state machines that both a simulator and a
+//! real node drive: the caller passes in an [`Instant`] for the time and a seed for randomness.
 //!
 //! ```
 //! use core::time::Duration;
@@ -30,6 +30,7 @@ mod id;
 mod instant;
 pub mod leb128;
 mod prng;
+mod random;
 
 pub use backoff::Backoff;
 pub use bytesize::{ByteSize, ParseByteSizeError};
@@ -37,3 +38,4 @@ pub use fingerprint::Fingerprint;
 pub use id::{GroupId, LogIndex, NodeId, Term};
 pub use instant::Instant;
 pub use prng::Prng;
+pub use random::random_id;

@@ -1,7 +1,6 @@
 //! The life cycle of a job's workers, whichever scheduler runs them.
 
 use std::convert::Infallible;
-use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -79,10 +78,7 @@ impl Fleet {
         let Some(scheduler) = args.on else {
             return Ok(None);
         };
-        let name = format!(
-            "kontiki-{:016x}",
-            RandomState::new().hash_one(std::process::id())
-        );
+        let name = format!("kontiki-{:016x}", stdx::random_id());
         let own = std::env::current_exe().map_err(LaunchError::of("find this program"))?;
         let (backend, program) = match scheduler {
             Scheduler::Slurm => (Backend::Slurm(Slurm::new(&name, args)?), own.as_os_str()),

@@ -34,7 +34,6 @@ use tonic::transport::Server;
 
 use crate::error::{Context as _, Error};
 use crate::limits;
-use crate::spec::random;
 use crate::wire::v1::coordinator_server::CoordinatorServer;
 use driver::{Driver, End, Input};
 use leader::Leader;
@@ -169,7 +168,8 @@ async fn lead_alone(
     leading: &Leading,
 ) -> Result<(), Error> {
     loop {
-        let End::Failed(error) = lead(store, registry, scratch, random(), leading).await else {
+        let End::Failed(error) = lead(store, registry, scratch, stdx::random_id(), leading).await
+        else {
             return Err(Error::new("another coordinator took over its job")
                 .hint("is this directory a copy of one that is in use? stop one of the two"));
         };
@@ -200,7 +200,7 @@ async fn share(
 ) -> Result<(), Error> {
     loop {
         // A new owner ID for each term, so that an earlier term's writes count as another owner's.
-        let owner = random();
+        let owner = stdx::random_id();
         let mut leader = Leader::new(store.clone(), owner, local);
         leader.acquire().await?;
         tracing::info!("this coordinator is now the leader");

@@ -165,20 +165,16 @@ pub(crate) fn wall_ms() -> u64 {
         .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// A random 64-bit ID.
-pub(crate) fn random() -> u64 {
-    use std::collections::hash_map::RandomState;
-    use std::hash::BuildHasher as _;
-    // `RandomState` is seeded from the OS's random source.
-    RandomState::new().hash_one((std::process::id(), wall_ms()))
-}
-
 /// A new job id. Ids of one kind sort by time.
 ///
 /// The coordinator takes a request with a known id for a retry, so a collision would lose a job.
 /// With 44 random bits, that happens once in 35 million bursts of 1,000 jobs in a second.
 pub(crate) fn new_id(kind: &str) -> String {
-    format!("{kind}{:09x}{:011x}", wall_ms() / 1000, random() >> 20)
+    format!(
+        "{kind}{:09x}{:011x}",
+        wall_ms() / 1000,
+        stdx::random_id() >> 20
+    )
 }
 
 #[cfg(test)]

@@ -35,7 +35,6 @@ use tonic::transport::Server;
 use crate::dial::{Dialer, Unreachable};
 use crate::error::{Context as _, Error};
 use crate::limits;
-use crate::spec::random;
 use crate::wire::v1::coordinator_client::CoordinatorClient;
 use crate::wire::v1::shuffle_server::ShuffleServer;
 use address::ShuffleAddress;
@@ -84,7 +83,7 @@ pub(crate) async fn run_with_http(
 ) -> Result<(), Error> {
     let arrivals = config.door.open(&config.listen.to_string())?;
     let address = ShuffleAddress::find(&config, arrivals.local_addr()).await;
-    let id = WorkerId(random());
+    let id = WorkerId(stdx::random_id());
     let dir = outputs::worker_dir(&config.dir, id);
     files::make_private_dir(&dir).context(format!("cannot create {}", dir.display()))?;
     let access = config.door.clone();

@@ -1,7 +1,6 @@
 //! The number of keys in each slot, and a stamp that changes with the set of keys.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, RandomState};
 
 use kv_core::database::{Counts, split};
 use kv_core::layout::put_varint;
@@ -127,7 +126,7 @@ impl Default for KeyCounts {
             all: SlotCounts::default(),
             qualified: BTreeMap::new(),
             expiring: ExpiringCounts::default(),
-            instance: RandomState::new().hash_one(()),
+            instance: stdx::random_id(),
             changes: 0,
         }
     }

@@ -10,7 +10,6 @@ mod groups;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ use stdx::{GroupId, LogIndex, NodeId, Term};
 use wal::{CorruptError, DumpError, LogReader, OpenError, Opened, Recovered};
 
 use crate::disk::{DataDir, Identity, group_dir};
-use crate::ids::{HOME_GROUP, random};
+use crate::ids::HOME_GROUP;
 use crate::log_entry::{KIND_MEMBERSHIP, decode_entry};
 use crate::log_lines::LogLines;
 use crate::node::hosting;
@@ -174,7 +173,7 @@ impl Survivor {
     ///
     /// When the log cannot be copied, or has no readable beginning.
     pub fn read_up_to_damage(&mut self, scratch: &Path) -> Result<(), SurvivorError> {
-        let copied = scratch.join(format!("wal.part-{:016x}", RandomState::new().hash_one(())));
+        let copied = scratch.join(format!("wal.part-{:016x}", stdx::random_id()));
         let opened =
             copy::copy(&self.data.join("wal"), &copied).and_then(|()| open_damaged(&copied));
         let groups = opened.map(|(opened, _)| opened.map(|it| it.groups));
@@ -344,11 +343,11 @@ impl Survivor {
         (index, term): (LogIndex, Term),
     ) -> Result<u64, SurvivorError> {
         let identity = Identity {
-            cluster: random(),
+            cluster: stdx::random_id(),
             node: self.node(),
             voters: vec![self.node()],
             joining: false,
-            store: random(),
+            store: stdx::random_id(),
             promise: Duration::ZERO,
         };
         let base = LogBase {
@@ -398,7 +397,7 @@ fn stage(
     let into = &copy::replaceable(into)?;
     let mut name = into.file_name().unwrap_or_default().to_owned();
     // A fixed name could be another run's, or the user's.
-    name.push(format!(".part-{:016x}", RandomState::new().hash_one(())));
+    name.push(format!(".part-{:016x}", stdx::random_id()));
     let staged = into.with_file_name(name);
     let revived = make(&staged).and_then(|revived| {
         copy::rename(&staged, into)?;

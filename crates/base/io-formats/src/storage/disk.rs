@@ -3,9 +3,7 @@
 //! A file's name is durable only after its directory is synced. The same applies to the directory's
 //! own name.
 
-use std::collections::hash_map::RandomState;
 use std::fs::{self, File};
-use std::hash::BuildHasher as _;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
@@ -41,8 +39,7 @@ fn write_beside(path: &Path, content: &[u8]) -> io::Result<PathBuf> {
     if let Some(parent) = path.parent() {
         make_directory(parent)?;
     }
-    // The hasher's keys come from the system's source of randomness.
-    let random = RandomState::new().hash_one(std::process::id());
+    let random = stdx::random_id();
     let temporary = path.with_extension(format!("tmp-{random:x}"));
     let written = File::create(&temporary).and_then(|mut file| {
         file.write_all(content)?;

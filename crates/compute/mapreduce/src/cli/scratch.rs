@@ -8,7 +8,6 @@ use mapreduce_data::storage::{Storage, make_directory};
 use crate::cli::children;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
-use crate::spec::random;
 
 /// Directories that [`Scratch::leave`] removes.
 #[derive(Debug)]
@@ -47,7 +46,7 @@ impl Scratch {
             (Some(meta), None) => meta,
             (_, dir) => {
                 let base = dir.map_or_else(std::env::temp_dir, Path::to_path_buf);
-                let own = base.join(format!("kontiki-mr-run-{:x}", random()));
+                let own = base.join(format!("kontiki-mr-run-{:x}", stdx::random_id()));
                 made.insert(0, own.clone());
                 own
             }

@@ -74,7 +74,7 @@ pub(crate) fn plan(
     let plan = Plan {
         maps,
         reduces: request.reduces,
-        seed: crate::spec::random(),
+        seed: stdx::random_id(),
     };
     Ok(JobSpec {
         format: if request.function.has_settings() {

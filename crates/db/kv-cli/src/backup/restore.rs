@@ -3,8 +3,6 @@
 //! The backup is read twice: first to verify all of it, then to propose its records, a few chunks
 //! at a time. Every step is idempotent, so nodes may fail meanwhile.
 
-use std::collections::hash_map::RandomState;
-use std::hash::{BuildHasher as _, Hasher as _};
 use std::io::BufReader;
 use std::mem::take;
 use std::process::ExitCode;
@@ -78,9 +76,7 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
     let began = Instant::now();
     let checked = place.clone();
     let Checked { count, state } = spawn_blocking(move || check(&checked)).await??;
-    let mut hasher = RandomState::new().build_hasher();
-    hasher.write_u128(began.elapsed().as_nanos());
-    let id = hasher.finish();
+    let id = stdx::random_id();
     let restoring = Restoring { client, id };
     let mut signals = Signals::new()?;
     let restored = async {

@@ -60,7 +60,7 @@ impl Authority {
         );
         let key = KeyPair::generate()?;
         // Two CAs must not have the same name.
-        let name = format!("{OWN_AUTHORITY_PREFIX}{:08x}", rand());
+        let name = format!("{OWN_AUTHORITY_PREFIX}{:08x}", stdx::random_id() >> 32);
         let mut params = params(&name, days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -261,13 +261,6 @@ fn stage(write: fn(&Path, &[u8]) -> io::Result<Staged>, path: &Path, text: &str)
 /// certificate.
 fn publish<const N: usize>(dir: &Path, staged: [Staged; N]) -> Result<()> {
     files::publish(staged).with_context(|| format!("cannot replace the files in {}", dir.display()))
-}
-
-/// A varying number; it need not be unpredictable.
-fn rand() -> u32 {
-    use std::hash::{BuildHasher as _, Hasher as _};
-    let number = std::hash::RandomState::new().build_hasher().finish();
-    u32::try_from(number >> 32).unwrap_or(0)
 }
 
 #[cfg(test)]

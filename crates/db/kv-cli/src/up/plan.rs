@@ -1,8 +1,6 @@
 //! The cluster that `kontiki up` will start, checked against the ports and the directory first.
 
-use std::collections::hash_map::RandomState;
 use std::fs;
-use std::hash::{BuildHasher as _, Hasher as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -265,7 +263,7 @@ fn make(directory: &Path, nodes: u16) -> Result<(Claim, Shape)> {
     let shape = Shape {
         version: SHAPE_VERSION,
         nodes,
-        cluster_name: format!("local-{:016x}", RandomState::new().build_hasher().finish()),
+        cluster_name: format!("local-{:016x}", stdx::random_id()),
     };
     let text = format!(
         "# Written by `kontiki up`. The nodes of this cluster have their data beside this file.\n{}",

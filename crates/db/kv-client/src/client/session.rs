@@ -8,9 +8,7 @@
 
 use core::sync::atomic::{AtomicU32, Ordering};
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv_core::{SLOT_COUNT, hash_slot};
@@ -132,13 +130,9 @@ impl Session {
 
 /// Sixteen random bytes.
 pub(crate) fn unique_id() -> Bytes {
-    // The standard library seeds hashers from the OS's randomness; the time distinguishes ids from
-    // the same thread.
-    let now = SystemTime::now();
     let mut id = BytesMut::new();
-    for part in 0..2_u8 {
-        id.put_u64_le(RandomState::new().hash_one((part, now, std::process::id())));
-    }
+    id.put_u64_le(stdx::random_id());
+    id.put_u64_le(stdx::random_id());
     id.freeze()
 }
 

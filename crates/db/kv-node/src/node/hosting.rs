@@ -22,7 +22,6 @@ use tokio::task::spawn_blocking;
 use crate::clock;
 use crate::disk::group_dir;
 use crate::error::StartError;
-use crate::ids::random;
 use crate::node::group::{Group, on_replica};
 use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::Control;
@@ -163,7 +162,7 @@ pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
     let config = shared.config.raft.clone().validate();
     let config = config.expect("validated with the node's configuration");
     let node = shared.identity.node;
-    let mut raft = Raft::new(config, node, restored, clock::now(), random());
+    let mut raft = Raft::new(config, node, restored, clock::now(), stdx::random_id());
     raft.remember_end(memory.last_term, memory.last_index);
     let published = Published::new(Snapshot {
         role: Role::Follower,

@@ -27,7 +27,6 @@ use wal::OpenError;
 use crate::config::{Cluster, Config};
 use crate::disk::{self, DataDir, group_dir};
 use crate::error::{StartError, describe};
-use crate::ids::random;
 use crate::node::join::ask_in_turn;
 use crate::node::left::{self, Memory};
 use crate::node::recovery::{begin_log, open_engine};
@@ -120,7 +119,7 @@ pub(crate) async fn ask_others(
     let identity = disk::Identity {
         voters: Vec::new(),
         joining: true,
-        store: random(),
+        store: stdx::random_id(),
         ..found.clone()
     };
     data.set_identity(&identity)?;

@@ -22,7 +22,7 @@ use crate::config::{Cluster, Config, Valid};
 use crate::disk::{self, DataDir};
 use crate::error::{StartError, describe};
 use crate::features::{Features, Levels};
-use crate::ids::{HOME_GROUP, random};
+use crate::ids::HOME_GROUP;
 use crate::node::checkpointer::{CheckpointThread, Checkpointer};
 use crate::node::disk_watch::DiskCalls;
 use crate::node::entrance::OtherGrpc;
@@ -212,7 +212,7 @@ async fn keep_promises(
     let identity = disk::Identity {
         // Zero if an earlier version created the directory.
         store: if found.store == 0 {
-            random()
+            stdx::random_id()
         } else {
             found.store
         },
@@ -254,7 +254,9 @@ async fn new_identity(
 ) -> Result<disk::Identity, StartError> {
     let newest = config.feature_level_max;
     let (cluster, voters, levels) = match &config.cluster {
-        Cluster::Single | Cluster::Embedded => (random(), vec![config.node_id], Levels::at(newest)),
+        Cluster::Single | Cluster::Embedded => {
+            (stdx::random_id(), vec![config.node_id], Levels::at(newest))
+        }
         Cluster::Static { name, peers } => {
             let voters = peers.keys().copied().collect();
             (cluster_of(name), voters, Levels::founding(newest))
@@ -278,7 +280,7 @@ async fn new_identity(
         node: config.node_id,
         voters,
         joining,
-        store: random(),
+        store: stdx::random_id(),
         promise: config.raft.election_timeout_min,
     };
     data.create_identity(&identity, levels)?;

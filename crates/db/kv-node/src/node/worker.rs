@@ -43,7 +43,7 @@ use wal::Spares;
 use self::keepalive::Keepalive;
 use self::timer::Timer;
 use crate::error::{ExecuteError, describe};
-use crate::ids::{HOME_GROUP, random};
+use crate::ids::HOME_GROUP;
 use crate::node::checkpointer::Checkpointer;
 use crate::node::clocks::Clocks;
 use crate::node::disk_watch::Hang;
@@ -123,7 +123,7 @@ impl Worker {
             groups,
         } = parts;
         Self {
-            heartbeats: NodeHeartbeats::new(&shared.config.raft, clock::now(), random()),
+            heartbeats: NodeHeartbeats::new(&shared.config.raft, clock::now(), stdx::random_id()),
             was_full: false,
             contact: Contact::default(),
             shared,

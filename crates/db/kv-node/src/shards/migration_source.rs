@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::clock;
 use crate::error::{ExecuteError, describe};
-use crate::ids::random;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::migration::{Migration, ask_with_retries, batch_of};
 use crate::shards::progress::telling;
@@ -57,7 +56,7 @@ impl<'h> Configurer for MigrationSource<'h> {
     }
 
     fn random(&self) -> u64 {
-        random()
+        stdx::random_id()
     }
 
     async fn rest(&self, duration: Duration) {

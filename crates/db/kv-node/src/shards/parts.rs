@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::error::{ExecuteError, describe};
 use crate::features::level::Feature;
-use crate::ids::{HOME_GROUP, random};
+use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::{Backoff, PERIOD};
 use crate::shards::cleanup;
@@ -63,7 +63,7 @@ impl Coordinator for Across<'_> {
     }
 
     fn unique(&self) -> [u8; 16] {
-        (u128::from(random()) << 64 | u128::from(random())).to_le_bytes()
+        (u128::from(stdx::random_id()) << 64 | u128::from(stdx::random_id())).to_le_bytes()
     }
 
     fn date_ms(&self) -> u64 {

@@ -27,7 +27,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::error::ExecuteError;
-use crate::ids::random;
 use crate::node::handle::ReplicaHandle;
 use crate::node::replica::Replica;
 use crate::shards::state::with_data;
@@ -224,7 +223,11 @@ impl ReplicaHandle {
         Box::pin(async move {
             let mut failure = SupplyError::Restless;
             'attempts: for _ in 0..ATTEMPTS {
-                let id = [random().to_le_bytes(), random().to_le_bytes()].concat();
+                let id = [
+                    stdx::random_id().to_le_bytes(),
+                    stdx::random_id().to_le_bytes(),
+                ]
+                .concat();
                 let barrier = Bytes::from(id);
                 let groups = with_data(&self.certain_shards().await?.configuration);
                 let mut preparing = JoinSet::new();
