@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use monitor::{StopSignal, StopSignals};
 use rustix::process::{self, Resource, getrlimit, setrlimit};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
 
 /// A signal that follows another within this time is its duplicate.
@@ -15,12 +15,7 @@ pub const READY: &str = "ready";
 
 /// The signals that ask a program to stop.
 #[derive(Debug)]
-pub struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    /// `None` under `nohup`.
-    hang_up: Option<Signal>,
-}
+pub struct Signals(StopSignals);
 
 impl Signals {
     /// Installs the handlers of SIGINT, SIGTERM and SIGHUP.
@@ -29,13 +24,8 @@ impl Signals {
     ///
     /// If the system refuses a handler.
     pub fn new() -> Result<Self> {
-        let listen = |kind| signal(kind).context("cannot install signal handlers");
-        let hang_up = (!monitor::is_hangup_ignored()).then(|| listen(SignalKind::hangup()));
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-            hang_up: hang_up.transpose()?,
-        })
+        let signals = StopSignals::install().context("cannot install signal handlers")?;
+        Ok(Self(signals))
     }
 
     /// Waits for a stop signal.
@@ -45,10 +35,10 @@ impl Signals {
 
     /// Waits for a stop signal, and returns it.
     pub async fn next(&mut self) -> process::Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => process::Signal::INT,
-            _ = self.terminate.recv() => process::Signal::TERM,
-            Some(()) = async { self.hang_up.as_mut()?.recv().await } => process::Signal::HUP,
+        match self.0.next().await {
+            StopSignal::Interrupt => process::Signal::INT,
+            StopSignal::Terminate => process::Signal::TERM,
+            StopSignal::Hangup => process::Signal::HUP,
         }
     }
 

@@ -4,20 +4,20 @@
 //! checks and the console's scripts need no authentication.
 
 mod console;
-mod hangup;
 pub mod log;
 mod port;
 mod request;
+mod signals;
 
 use core::future::ready;
 
 pub use console::{Console, Problem};
 pub use exposition::{Exposition, label};
-pub use hangup::is_hangup_ignored;
 use listen::Boxed;
 pub use port::{Port, Serving};
 pub use request::{Refusal, Request};
 use serde_json::Value;
+pub use signals::{StopSignal, StopSignals, is_hangup_ignored};
 
 /// The future result of a [`Service`]'s method.
 pub type Reply<'a, T> = Boxed<'a, Result<T, Refusal>>;

@@ -22,7 +22,6 @@ mod scratch;
 mod serve;
 mod show;
 mod step;
-mod stop;
 
 use std::io::Write as _;
 use std::path::PathBuf;

@@ -18,7 +18,6 @@ use crate::cli::job::{JobArgs, Step};
 use crate::cli::progress::Display;
 use crate::cli::scratch::Scratch;
 use crate::cli::serve::cpus;
-use crate::cli::stop::Signals;
 use crate::cli::{Program, To, show};
 use crate::client::Client;
 use crate::coordinator::publish;
@@ -89,7 +88,7 @@ pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCo
 pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode, Error> {
     let mut started = Instant::now();
     // Install the handlers before writing anything that needs cleanup.
-    let mut signals = Signals::listen()?;
+    let mut signals = monitor::StopSignals::install().context("cannot watch for signals")?;
     #[cfg(target_os = "linux")]
     if args.stop_with_parent {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
@@ -135,8 +134,8 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
     tokio::select! {
         code = &mut job => code,
         signal = signals.next() => {
-            ask.send_replace(Some(signal));
-            let again = async { while is_repeated(signals.next().await) {} };
+            ask.send_replace(Some(signal.name()));
+            let again = async { while is_repeated(signals.next().await.name()) {} };
             tokio::select! {
                 code = &mut job => code,
                 () = again => Err(Error::new("interrupted twice: the job was left as it is")

@@ -13,7 +13,6 @@ use listen::{Demand, Reach, Tls};
 use monitor::Port;
 use tokio::sync::oneshot;
 
-use crate::cli::stop::Signals;
 use crate::cli::{At, Program};
 use crate::coordinator::{self, CoordinatorConfig};
 use crate::error::{Context as _, Error};
@@ -124,7 +123,7 @@ pub(crate) async fn coordinator(
         store,
         registry: program.registry,
     };
-    let mut signals = Signals::listen()?;
+    let mut signals = monitor::StopSignals::install().context("cannot watch for signals")?;
     let gone = parent_gone(args.as_child);
     let stop = async move {
         tokio::select! {
@@ -165,7 +164,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         patience: Duration::from_secs(args.patience),
         registry: program.registry,
     };
-    let mut signals = Signals::listen()?;
+    let mut signals = monitor::StopSignals::install().context("cannot watch for signals")?;
     let leave = async move {
         signals.next().await;
     };

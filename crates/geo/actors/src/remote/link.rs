@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 use super::proto::remote_client::RemoteClient;
 use super::proto::{Frame, Letter as WireLetter};
@@ -192,8 +192,7 @@ pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
 
 /// Runs one connection until it ends.
 async fn run_connection(link: &Link, connect: &Connect) -> Result<(), String> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", link.address));
-    let endpoint = endpoint
+    let endpoint = listen::grpc::endpoint(&link.address)
         .map_err(|error| error.to_string())?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEPALIVE)
