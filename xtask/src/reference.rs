@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail};
 use crate::sh;
 
 /// The options of every command, which the page lists only under `kontiki` itself.
-const GLOBAL_OPTIONS: [&str; 3] = ["--log-level", "--log-json", "-h, --help"];
+const GLOBAL_OPTIONS: [&str; 4] = ["--log-level", "--log-json", "-h, --help", "-V, --version"];
 
 /// Builds the binary and calls [`generate`].
 pub(crate) fn run(check: bool) -> Result<()> {
@@ -28,9 +28,9 @@ pub(crate) fn generate(check: bool) -> Result<()> {
     let binary = std::env::current_exe()?.with_file_name("kontiki");
     let mut page = String::from(
         "# Command line reference\n\nGenerated from `--help` by `cargo xtask docs`; do not edit. \
-         Every command also takes `--log-level`, `--log-json` and `--help`.\n\n\
+         Every command also takes `--log-level`, `--log-json`, `--help` and `--version`.\n\n\
          A `DURATION` has a unit: `500ms`, `2s`, `10m` or `1h`. Some flags also take a bare number: \
-         `--epoch`, `--epoch-ms` and `--span-ms` as milliseconds, the others as seconds.\n",
+         `--epoch` and `--span` (also with `-ms`) as milliseconds, the others as seconds.\n",
     );
     for (command, help) in help_texts(&binary)? {
         if command == " serve" {

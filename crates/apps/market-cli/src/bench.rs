@@ -25,7 +25,7 @@ use pace::{Pace, Report};
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     kontiki market serve --data-dir ./try &\n  \
-    kontiki market bench buy --seconds 10              # maximum throughput\n  \
+    kontiki market bench buy --duration 10s            # maximum throughput\n  \
     kontiki market bench buy --rate 2000               # latency at a fixed rate\n  \
     kontiki market bench fill 100000 && kontiki market bench search --rate 200")]
 pub(super) struct BenchArgs {
@@ -80,7 +80,7 @@ enum Load {
         #[arg(default_value_t = 500)]
         count: u64,
         /// Duration of the run
-        #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
+        #[arg(long, visible_alias = "duration", default_value = "30s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
         seconds: f64,
     },
 }
@@ -88,7 +88,7 @@ enum Load {
 #[derive(Args, Debug)]
 struct PaceArgs {
     /// Duration of the run
-    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
+    #[arg(long, visible_alias = "duration", default_value = "10s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     seconds: f64,
     /// Requests per second; unlimited by default
     #[arg(long, value_name = "N")]

@@ -46,7 +46,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, default_value_t = 64, value_name = "N")]
     bytes: usize,
     /// How long to send
-    #[arg(long, default_value = "5s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
+    #[arg(long, visible_alias = "duration", default_value = "5s", value_name = "DURATION", value_parser = stdx::duration::seconds)]
     seconds: f64,
     /// Messages per second; by default limited only by --in-flight
     #[arg(long, value_name = "N")]

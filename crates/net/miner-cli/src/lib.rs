@@ -88,7 +88,7 @@ enum MinerCommand {
 #[derive(Args, Clone, Debug)]
 struct LspArgs {
     /// Heartbeat interval
-    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = stdx::duration::millis)]
+    #[arg(long, visible_alias = "epoch", default_value = "2s", value_name = "DURATION", value_parser = stdx::duration::millis)]
     epoch_ms: u64,
     /// Missed heartbeats after which a peer is considered lost
     #[arg(long, default_value_t = 5, value_name = "COUNT")]
@@ -192,7 +192,7 @@ struct ClientArgs {
 #[derive(Args, Debug)]
 struct SpeedArgs {
     /// How long to measure each kernel
-    #[arg(long, default_value = "500ms", value_name = "DURATION", value_parser = stdx::duration::millis)]
+    #[arg(long, visible_alias = "span", default_value = "500ms", value_name = "DURATION", value_parser = stdx::duration::millis)]
     span_ms: u64,
 }
 

@@ -141,7 +141,7 @@ fn a_replaced_file_keeps_its_mode_except_setuid() {
 #[test]
 fn bench_measures_an_echo_server() {
     let echo = Running::listen("echo", &[]);
-    let words = ["bench", &echo.address, "--seconds", "0.2", "--json"];
+    let words = ["bench", &echo.address, "--duration", "200ms", "--json"];
     let output = run(&words, "");
     assert!(output.status.success(), "{output:?}");
     let outcome: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
