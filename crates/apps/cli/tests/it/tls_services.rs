@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::cluster::{Cluster, Process, kontiki, run, wait_until};
 use crate::tls::{Certificates, flag, said};
@@ -166,7 +166,7 @@ fn a_user_who_loses_permissions_in_the_cluster_is_refused_by_its_services() {
 }
 
 #[test]
-fn a_service_says_at_once_that_it_finds_no_users() {
+fn a_service_exits_if_the_cluster_with_its_users_is_unreachable() {
     let directory = tempfile::tempdir().unwrap();
     let store = format!("--store={}", directory.path().join("state").display());
     let began = Instant::now();
@@ -177,5 +177,5 @@ fn a_service_says_at_once_that_it_finds_no_users() {
         said.contains("127.0.0.1:1") && said.contains("hint: --users"),
         "{said}"
     );
-    assert!(began.elapsed() < Duration::from_secs(8));
+    assert!(began.elapsed() < testkit::DEADLINE);
 }

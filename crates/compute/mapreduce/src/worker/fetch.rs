@@ -391,7 +391,6 @@ impl ShuffleSource for Extents {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::FileExt as _;
-    use std::time::Instant;
 
     use mapreduce_core::{Epoch, Tally};
     use tokio::net::TcpListener;
@@ -485,7 +484,8 @@ mod tests {
         let sources = Arc::new(Sources::default());
         sources.put(source(1, 1), address.clone());
         let fetcher = fetcher(PathBuf::new(), &sources);
-        let since = Instant::now();
+        testkit::clock::go_virtual();
+        let since = tokio::time::Instant::now();
         let replace = async {
             let connection = frozen.accept().await.unwrap();
             // An empty extent, so the fetcher finishes once it switches to this source.

@@ -62,14 +62,14 @@ impl Client {
 }
 
 /// Polls until the frontend's counters satisfy `wanted`; no event reports their changes.
-fn wait_for(handle: &Handle, timeout: Duration, wanted: impl Fn(&LineStatus) -> bool) {
+fn wait_for(handle: &Handle, wanted: impl Fn(&LineStatus) -> bool) {
     let began = Instant::now();
     loop {
         let line = handle.monitor().status().line;
         if wanted(&line) {
             return;
         }
-        assert!(began.elapsed() < timeout, "after {timeout:?}: {line:?}");
+        assert!(began.elapsed() < testkit::DEADLINE, "{line:?}");
         thread::sleep(Duration::from_millis(5));
     }
 }
@@ -188,9 +188,7 @@ async fn what_was_sent_before_hanging_up_is_done_but_for_half_a_line() {
     let client = Client::connect(address);
     client.send(&"Put:k:v\n".repeat(1_000));
     drop(client);
-    wait_for(&frontends.handle(), testkit::DEADLINE, |line| {
-        line.dropped == 1
-    });
+    wait_for(&frontends.handle(), |line| line.dropped == 1);
     let mut client = Client::connect(address);
     assert_eq!(client.ask("Get:k").len(), 1_000);
     client.send("Delete:k\nPut:k:whole\nPut:k:hal");
@@ -277,9 +275,7 @@ async fn shutdown_waits_for_no_client() {
     let lazy = Client::connect(frontends.line.local_addr());
     lazy.send(&format!("Put:large:{}\n", "x".repeat(1 << 20)));
     lazy.send(&"Get:large\n".repeat(100));
-    wait_for(&frontends.handle(), Duration::from_secs(20), |line| {
-        line.active == 2
-    });
+    wait_for(&frontends.handle(), |line| line.active == 2);
     frontends.close().await;
     assert_eq!(idle.answer(), None);
 }
@@ -304,7 +300,7 @@ async fn more_clients_than_may_be_are_refused() {
     assert_eq!(second.answer(), None);
     assert_eq!(first.ask("Get:k"), ["k:v"]);
     drop(first);
-    wait_for(&handle, Duration::from_secs(20), |line| line.active == 0);
+    wait_for(&handle, |line| line.active == 0);
     assert_eq!(Client::connect(frontend.local_addr()).ask("Get:k"), ["k:v"]);
     within("the end of the frontend", frontend.shutdown()).await;
     cluster.shut_down(n(1)).await;

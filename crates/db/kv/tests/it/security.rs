@@ -135,7 +135,7 @@ async fn a_node_without_quorum_serves_no_administrator() {
     let is_refused = |reply: &str| reply.starts_with("-CLUSTERDOWN this node cannot confirm");
     let began = Instant::now();
     while !is_refused(&root.line("ACL LIST")) {
-        assert!(began.elapsed() < Duration::from_secs(30));
+        assert!(began.elapsed() < testkit::DEADLINE);
     }
     let mut line = TcpStream::connect(lines.local_addr()).unwrap();
     line.write_all(b"Auth:root:r\n").unwrap();
