@@ -18,6 +18,23 @@ const SERVERS: &[&str] = &[
 /// Crates whose tests need a real disk. All others keep their temporary files in memory.
 const STORAGE: &[&str] = &["backup", "engine", "files", "wal"];
 
+/// The only modules whose tests CI may retry, by crate. They test interfaces, not guarantees.
+const RETRIED: &[(&str, &str)] = &[
+    (
+        "cli",
+        "bad_input commands console console_services line lsp",
+    ),
+    (
+        "cli",
+        "monitoring python schedulers services surroundings top up",
+    ),
+    ("kv", "gathering http info redirects shard_progress"),
+    ("mapreduce", "errors stopping"),
+    ("market", "pages pictures"),
+    ("miner", "early_worker"),
+    ("mud", "protocols"),
+];
+
 /// A test checks a safety property if a word of its name or of its modules starts with one of
 /// these. Such a test may fail once in a thousand runs because it has found a real bug.
 const SAFETY: &[&str] = &[
@@ -28,7 +45,10 @@ const SAFETY: &[&str] = &[
     "clerks",
     "fenc",
     "frozen",
+    "lease",
     "lineariz",
+    "lock",
+    "never",
     "reliable",
     "stale",
     "transaction",
@@ -44,13 +64,16 @@ const SAFETY: &[&str] = &[
     "faults",
     "keeps_everything",
     "keeps_its_data",
+    "kill",
     "lose",
     "losing",
+    "loss",
     "lost",
     "migrat",
     "outlive",
     "released",
     "repair",
+    "restart",
     "restor",
     "surviv",
     "upgrade",
@@ -89,7 +112,11 @@ pub(super) fn may_retry(test: &Test) -> bool {
     // "At once" means immediately, not exactly once.
     let words = format!("_{}", test.name.replace("::", "_")).replace("_at_once", "");
     let is_safety = SAFETY.iter().any(|it| words.contains(&format!("_{it}")));
-    test.is_integration && SERVERS.contains(&test.package.as_str()) && !is_safety
+    let module = test.name.split("::").next();
+    let is_listed = RETRIED.iter().any(|(package, modules)| {
+        *package == test.package && modules.split(' ').any(|it| Some(it) == module)
+    });
+    test.is_integration && is_listed && !is_safety
 }
 
 /// A sort key that starts long tests early.
@@ -115,11 +142,13 @@ mod tests {
     fn only_real_process_tests_that_check_no_safety_property_are_retried() {
         for (package, name, is_integration, expected) in [
             ("cli", "up::a_port_in_use_is_named", true, true),
-            ("cli", "mr::it_closes_and_says_so_at_once", true, true),
+            ("cli", "up::it_closes_and_says_so_at_once", true, true),
             ("cli", "up::tests::flags_are_parsed", false, false),
             ("cli", "chaos::every_answer_can_be_explained", true, false),
             ("cli", "shop::every_unit_is_sold_once", true, false),
             ("kv", "three::no_acknowledged_write_is_lost", true, false),
+            ("cli", "up::data_is_there_after_a_restart", true, false),
+            ("geo", "accounts::balances_add_up", true, false),
             ("raft-sim", "swarm::seeds_pass", true, false),
             ("wal", "files::segments_rotate", true, false),
         ] {
