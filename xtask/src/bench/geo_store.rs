@@ -160,7 +160,13 @@ fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
             "ms",
         )
         .reported(),
-        Row::at_most("peak memory of a region then", (peak, None), "", "MB").reported(),
+        Row::at_most(
+            "peak memory of a region with those keys",
+            (peak, None),
+            "",
+            "MB",
+        )
+        .reported(),
         bytes,
     ]
 }

@@ -92,7 +92,11 @@ fn speeds(rounds: &[Round]) -> Vec<Row> {
     vec![
         row("migration under load", loaded, "MB/s").with_at_least(25.0),
         row("migration under a tenth of the load", light, "MB/s"),
-        row("p99 of writes to other slots then", light_p99, "ms"),
+        row(
+            "p99 of writes to other slots under that load",
+            light_p99,
+            "ms",
+        ),
         row(
             "migration on an otherwise idle cluster",
             middle(|it| it.short),
