@@ -1,4 +1,4 @@
-//! The manual and the comments use the field's terms, not the project's retired paraphrases.
+//! The manual, comments and messages use the field's terms, not retired paraphrases.
 
 use crate::tidy::{Report, Source, Tree};
 
@@ -16,9 +16,16 @@ const RETIRED: &[(&[&str], &str)] = &[
         "slot migration or leadership transfer",
     ),
     (&["under way", "on its way", "on their way"], "in flight"),
+    (&["papers"], "certificates"),
+    (&["pulse", "pulses"], "node heartbeat"),
+    (&["bell", "bells"], "notifier"),
+    (&["cut the log", "cuts the log"], "compact the log"),
+    (&["stand still"], "write barrier"),
     (&["processor time"], "CPU time"),
     (
-        &["porter", "courier", "escort", "farewell"],
+        &[
+            "porter", "courier", "escort", "farewell", "courtesy", "keeper", "comeback", "giver",
+        ],
         "the component's job",
     ),
     (
@@ -37,9 +44,13 @@ fn is_checked(file: &Source) -> bool {
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     for file in tree.files.iter().filter(|file| is_checked(file)) {
         let mut is_code = false;
+        let mut has_messages = file.path.starts_with("crates/") && !file.path.contains("/tests");
         for (number, line) in file.text().lines().enumerate() {
             let comment = line.trim_start().strip_prefix("//");
-            let Some(prose) = comment.or_else(|| file.is("md").then_some(line)) else {
+            has_messages &= line != "mod tests {";
+            let message = has_messages.then(|| message_of(line));
+            let prose = comment.or_else(|| file.is("md").then_some(line));
+            let Some(prose) = prose.or(message.as_deref()) else {
                 continue;
             };
             is_code ^= prose.contains("```");
@@ -56,6 +67,16 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
+/// The string literals that start on a line, without format arguments and `field=` names. Single
+/// words are left out: they are flags, keys and labels, which keep their names.
+fn message_of(line: &str) -> String {
+    let literals = line.split('"').skip(1).step_by(2);
+    let sentences: Vec<_> = literals.filter(|it| it.contains(' ')).collect();
+    // The phrase belongs to the text format of the write-ahead log.
+    let text = sentences.join(" ").replace("voted for nobody", "");
+    text.replace(['{', '}', '='], "_")
+}
+
 /// The lowercase words outside code spans, each between spaces.
 fn words_of(prose: &str) -> String {
     let text = prose.split('`').step_by(2).collect::<Vec<_>>().join(" ");
@@ -66,6 +87,16 @@ fn words_of(prose: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retired_words_are_found_in_messages_but_not_in_labels_or_test_data() {
+        let source =
+            "f(\"the door is shut\");\nf(\"door\", \"at {door}\");\nmod tests {\n\"a door\"";
+        let mut report = Report::default();
+        check(&Tree::of(&[("crates/db/a/src/b.rs", source)]), &mut report);
+        let expected = "crates/db/a/src/b.rs:1: `door`: write listener or frontend";
+        assert_eq!(report.lines(), [expected]);
+    }
 
     #[test]
     fn retired_words_are_found_in_prose_only() {
