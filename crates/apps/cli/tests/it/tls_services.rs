@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
+use std::time::Duration;
 
 use crate::cluster::{Cluster, Process, kontiki, run, wait_until};
 use crate::tls::{Certificates, flag, said};
@@ -169,7 +169,6 @@ fn a_user_who_loses_permissions_in_the_cluster_is_refused_by_its_services() {
 fn a_service_exits_if_the_cluster_with_its_users_is_unreachable() {
     let directory = tempfile::tempdir().unwrap();
     let store = format!("--store={}", directory.path().join("state").display());
-    let began = Instant::now();
     let output = run(&["mr", "coordinator", &store, "--users=127.0.0.1:1"]);
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let said = said(&output);
@@ -177,5 +176,16 @@ fn a_service_exits_if_the_cluster_with_its_users_is_unreachable() {
         said.contains("127.0.0.1:1") && said.contains("hint: --users"),
         "{said}"
     );
-    assert!(began.elapsed() < testkit::DEADLINE);
+}
+
+#[tokio::test]
+async fn a_service_waits_for_its_users_less_than_a_client_does_by_default() {
+    let addresses = [testkit::free_address()];
+    testkit::clock::go_virtual();
+    let began = tokio::time::Instant::now();
+    let opened = kv::service::Users::open(&addresses, None);
+    testkit::clock::within("a failure", opened)
+        .await
+        .unwrap_err();
+    assert!(began.elapsed() < Duration::from_secs(8));
 }
