@@ -30,7 +30,7 @@ pub(crate) fn generate(check: bool) -> Result<()> {
         "# Command line reference\n\nGenerated from `--help` by `cargo xtask docs`; do not edit. \
          Every command also takes `--log-level`, `--log-json`, `--help` and `--version`.\n\n\
          A `DURATION` has a unit: `500ms`, `2s`, `10m` or `1h`. Some flags also take a bare number: \
-         `--epoch`, `--epoch-ms`, `--span-ms` and its alias as milliseconds, the others as seconds.\n",
+         `--epoch`, `--epoch-ms` and `--span-ms` as milliseconds, the others as seconds.\n",
     );
     for (command, help) in help_texts(&binary)? {
         if command == " serve" {

@@ -192,7 +192,7 @@ struct ClientArgs {
 #[derive(Args, Debug)]
 struct SpeedArgs {
     /// How long to measure each kernel
-    #[arg(long, visible_alias = "duration", default_value = "500ms", value_name = "DURATION", value_parser = stdx::duration::millis)]
+    #[arg(long, default_value = "500ms", value_name = "DURATION", value_parser = stdx::duration::millis)]
     span_ms: u64,
 }
 
