@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
 use crate::bench::measure::{Sample, Tools};
-use crate::bench::process::{wait_until, wait_until_idle};
+use crate::bench::process::{wait_until, wait_until_idle, wait_until_idle_for};
 use crate::bench::report::{Row, Table};
 use crate::bench::rows::Rows;
 use crate::bench::systems::{Programs, Running, System};
@@ -243,6 +244,11 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
             let running = programs.start(system).context(system.name())?;
             fill(&programs, &running)?;
             for load in loads {
+                if system.is_kontiki() && matches!(load, Load::Resp(Test::GetPipelined, _)) {
+                    // A few seconds after the last write, each node compresses its watch history.
+                    // That would overlap with this short load in some rounds and not in others.
+                    wait_until_idle_for(&running.pids(), Duration::from_secs(5));
+                }
                 let samples = results.samples.entry((system, load)).or_default();
                 samples.push(measure(&tools, &running, load, args)?);
             }

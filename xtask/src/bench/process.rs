@@ -163,7 +163,21 @@ pub(crate) fn cpu_percent(pids: &[u32], duration: Duration) -> f64 {
 /// Waits up to half a minute for background work such as checkpoints to end, so that it does not
 /// slow the next load.
 pub(crate) fn wait_until_idle(pids: &[u32]) {
-    if !(0..120).any(|_| cpu_percent(pids, Duration::from_millis(250)) < 10.0) {
+    wait_until_idle_for(pids, Duration::ZERO);
+}
+
+/// As [`wait_until_idle`], for work that starts after a pause: the processes must stay idle for
+/// `duration`.
+pub(crate) fn wait_until_idle_for(pids: &[u32], duration: Duration) {
+    let mut last_busy = Instant::now();
+    let has_settled = (0..120).any(|_| {
+        let is_idle = cpu_percent(pids, Duration::from_millis(250)) < 10.0;
+        if !is_idle {
+            last_busy = Instant::now();
+        }
+        is_idle && last_busy.elapsed() >= duration
+    });
+    if !has_settled {
         eprintln!("warning: the servers are still busy without load");
     }
 }
