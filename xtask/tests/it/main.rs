@@ -23,14 +23,22 @@ fn skips() {
     println!("skip: no peer");
 }
 
-#[test]
-fn flakes() {
-    fail_the_first_time("flakes");
+// The retry policy lists this module.
+mod up {
+    #[test]
+    fn flakes() {
+        super::fail_the_first_time("flakes");
+    }
+
+    #[test]
+    fn no_write_is_lost() {
+        super::fail_the_first_time("lost");
+    }
 }
 
 #[test]
-fn no_write_is_lost() {
-    fail_the_first_time("lost");
+fn unlisted() {
+    fail_the_first_time("unlisted");
 }
 
 #[test]
@@ -87,11 +95,15 @@ fn the_runner_reports_retries_and_cleans_up() {
         "{text}"
     );
     assert!(text.contains("SKIPPED cli skips: no peer"), "{text}");
-    assert!(text.contains("FLAKY   cli flakes"), "{text}");
+    assert!(text.contains("FLAKY   cli up::flakes"), "{text}");
 
-    // Neither a safety check in CI, nor any test elsewhere, gets a second attempt.
+    // No second attempt for a safety check, for a test of an unlisted module, or outside CI.
     fs::remove_file(root.join("cli/flakes")).unwrap();
-    for (ci, name) in [("true", "no_write_is_lost"), ("", "flakes")] {
+    for (ci, name) in [
+        ("true", "up::no_write_is_lost"),
+        ("true", "unlisted"),
+        ("", "up::flakes"),
+    ] {
         let (ok, text) = run(root, ci, &[name]);
         assert!(
             !ok && text.contains(&format!("FAILED  cli {name}")),
