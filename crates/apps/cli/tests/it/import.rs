@@ -6,6 +6,7 @@ use std::process::Command;
 use redis::{Connection, Value};
 use rustix::process::Signal;
 use testkit::Redis;
+use tokio::signal::unix::{self, SignalKind};
 
 use crate::cluster::{Cluster, Process, free_ports, wait_until};
 use crate::shards::shard;
@@ -338,6 +339,9 @@ fn a_closed_terminal_ends_the_import_with_true_expiry_times() {
     let dir = Workdir::new();
     let cluster = Cluster::start(&dir.path("cluster"), 1);
     Client::of_redis(&redis).run("SET session v EX 9000");
+    // Under `nohup`, children inherit an ignored SIGHUP. A handled one is reset to the default.
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _hangup = runtime.block_on(async { unix::signal(SignalKind::hangup()).unwrap() });
     let mut import = follow(&dir, &redis, &cluster);
     import.signal(Signal::HUP);
     assert_eq!(import.wait(), Some(2), "{}", dir.read("import.log"));
