@@ -244,9 +244,10 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
             let running = programs.start(system).context(system.name())?;
             fill(&programs, &running)?;
             for load in loads {
-                if system.is_kontiki() && matches!(load, Load::Resp(Test::GetPipelined, _)) {
-                    // A few seconds after the last write, each node compresses its watch history.
-                    // That would overlap with this short load in some rounds and not in others.
+                let is_light = matches!(load, Load::Resp(Test::GetPipelined, _) | Load::GrpcPut);
+                if system.is_kontiki() && is_light {
+                    // Once writes slow down, the nodes compress the previous load's watch history.
+                    // That would overlap with this short load in some rounds only.
                     wait_until_idle_for(&running.pids(), Duration::from_secs(5));
                 }
                 let samples = results.samples.entry((system, load)).or_default();
