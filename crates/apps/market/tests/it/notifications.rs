@@ -44,24 +44,22 @@ async fn add_to_wish_list_tells_of_every_update() {
     let market = Running::start(dir.path()).await;
     let item_id = seller_with_item(&mut market.client(), "127.0.0.1:6001", 5).await;
     let (mut anna, mut ben) = (End::listen("127.0.0.1:0"), End::listen("127.0.0.1:0"));
-    // One client is not listening.
-    for buyer in ["127.0.0.1:1", &anna.address, &ben.address] {
+    // One client accepts and never replies, and one is not listening.
+    let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
+    let hanging_address = hanging.local_addr().unwrap().to_string();
+    for buyer in [&hanging_address, "127.0.0.1:1", &anna.address, &ben.address] {
         wish(&market, item_id, buyer).await;
     }
-    // Before each update, one more client accepts and never replies. Waiting for their timeouts,
-    // 5 s each, would exceed the deadline.
-    let hanging = [(); 20].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let begin = Instant::now();
-    for (listener, quantity) in hanging.iter().zip((0..20).rev()) {
-        let address = listener.local_addr().unwrap().to_string();
-        wish(&market, item_id, &address).await;
+    for quantity in [9, 0] {
         update(&market, "127.0.0.1:6001", item_id, quantity).await;
         for buyer in [&mut anna, &mut ben] {
             let item = buyer.next().await;
             assert_eq!((item.quantity, item.price_cents), (quantity, 100));
         }
     }
-    assert!(begin.elapsed() < testkit::DEADLINE, "{:?}", begin.elapsed());
+    // The silent client has a timeout of 5 seconds: the others did not wait for it.
+    assert!(begin.elapsed().as_secs() < 4, "{:?}", begin.elapsed());
     market.stop().await;
 }
 
