@@ -56,6 +56,10 @@ pub use watch::Watch;
 /// The initial and maximum backoff between attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
+/// Longer timeouts, such as `Duration::MAX`, are cut to these 100 years. They would overflow an
+/// `Instant`, or the `grpc-timeout` header.
+const TIMEOUT_MAX: Duration = Duration::from_hours(100 * 365 * 24);
+
 /// Bytes of one message: the 32 MiB that a transaction may read, with room for its framing.
 const MESSAGE_BYTES_MAX: usize = 34 << 20;
 
@@ -166,8 +170,8 @@ impl Client {
             channels: Channels::new(&options.addresses, options.connections, options.tls.clone())?,
             sessions: Sessions::new(),
             fence: None,
-            timeout: options.timeout,
-            attempt_timeout: options.attempt_timeout,
+            timeout: options.timeout.min(TIMEOUT_MAX),
+            attempt_timeout: options.attempt_timeout.min(TIMEOUT_MAX),
             authorization: options.credentials.as_ref().map(Credentials::header),
         })
     }
@@ -176,7 +180,7 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {
-            timeout,
+            timeout: timeout.min(TIMEOUT_MAX),
             ..self.clone()
         }
     }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use super::{Answer, BACKOFF, Client, Failed, in_time};
+use super::{Answer, BACKOFF, Client, Failed, TIMEOUT_MAX, in_time};
 use crate::lock::{Call, Lock, LockOptions, LockService};
 
 impl Client {
@@ -97,6 +97,7 @@ impl Client {
         if !wait.is_zero() {
             self.skip_silent_nodes().await;
         }
+        let wait = wait.min(TIMEOUT_MAX);
         let until = Instant::now() + wait;
         let request = || {
             let wait = until.saturating_duration_since(Instant::now());

@@ -446,3 +446,27 @@ async fn a_call_that_times_out_leaves_the_queue_but_never_releases_the_lock() {
     let held = database.view().lock(b"l").unwrap();
     assert_eq!((held.token, held.waiting), (token, 0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_longest_timeouts_and_waits_are_usable() {
+    let frontends = Frontends::open().await;
+    let mut options = Options::new([frontends.grpc.to_string()]);
+    (options.timeout, options.attempt_timeout) = (Duration::MAX, Duration::MAX);
+    let forever = LockOptions {
+        wait: Duration::MAX,
+        ..LockOptions::default()
+    };
+    for client in [
+        Client::new(&options).unwrap(),
+        client(frontends.grpc).with_timeout(Duration::MAX),
+    ] {
+        let lock = within("the lock", client.lock("l", &forever)).await;
+        let lock = lock.unwrap().unwrap();
+        let token = lock.token().to_string();
+        let written = within("a write", client.put("k", token.clone(), Expiry::Never)).await;
+        written.committed().unwrap();
+        let found = within("a read", client.get("k", Consistency::Linearizable)).await;
+        assert_eq!(found.unwrap().unwrap().value, token);
+        within("the release", lock.release()).await.unwrap();
+    }
+}
