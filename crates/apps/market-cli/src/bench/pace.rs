@@ -86,11 +86,14 @@ pub(super) async fn run(workers: Vec<impl Worker>, pace: &Pace) -> Result<Report
             let mut times = Times::default();
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
-                let after = rate.map(|rate| Duration::from_secs_f64(number as f64 / rate));
-                let due = after.map_or_else(Instant::now, |after| begin + after);
-                if due >= begin + length {
+                let after = match rate {
+                    Some(rate) => Duration::try_from_secs_f64(number as f64 / rate).ok(),
+                    None => Some(begin.elapsed()),
+                };
+                let after = after.filter(|after| *after < length);
+                let Some(due) = after.and_then(|after| begin.checked_add(after)) else {
                     return times;
-                }
+                };
                 if rate.is_some() {
                     sleep_until(due.into()).await;
                 }

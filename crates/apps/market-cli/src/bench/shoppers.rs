@@ -176,9 +176,10 @@ pub(super) async fn run(web: &str, count: u64, length: Duration) -> Result<Repor
         shoppers.push(joined??);
     }
     let begin = Instant::now();
+    let end = begin.checked_add(length).context("--seconds is too long")?;
     let mut all = JoinSet::new();
     for shopper in shoppers {
-        all.spawn(shopper.shop(begin + length));
+        all.spawn(shopper.shop(end));
     }
     let mut times = Times::default();
     while let Some(done) = all.join_next().await {
