@@ -1,6 +1,7 @@
 //! `kontiki cert`: a cluster's own CA, and certificates for nodes and clients.
 
 mod authority;
+mod validity;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,6 +11,7 @@ use clap::{Args, Subcommand};
 use cli_base::{note, say};
 
 pub(crate) use authority::{Authority, Holder};
+pub(crate) use validity::Validity;
 
 use crate::error::Hint;
 
@@ -39,9 +41,14 @@ enum Action {
     Init {
         #[command(flatten)]
         common: Common,
-        /// Validity period
-        #[arg(long, default_value_t = 3_650, value_name = "DAYS")]
-        days: u32,
+        /// Validity period: a number of days, or a duration such as 12h
+        #[arg(
+            long = "days",
+            visible_alias = "validity",
+            default_value = "3650",
+            value_name = "DAYS"
+        )]
+        validity: Validity,
     },
     /// Issue a certificate for a node.
     Node {
@@ -53,9 +60,14 @@ enum Action {
         /// Output directory [default: the first host name]
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// Validity period
-        #[arg(long, default_value_t = 365, value_name = "DAYS")]
-        days: u32,
+        /// Validity period: a number of days, or a duration such as 12h
+        #[arg(
+            long = "days",
+            visible_alias = "validity",
+            default_value = "365",
+            value_name = "DAYS"
+        )]
+        validity: Validity,
     },
     /// Issue a certificate for a user.
     Client {
@@ -66,9 +78,14 @@ enum Action {
         /// Output directory [default: the user name]
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// Validity period
-        #[arg(long, default_value_t = 365, value_name = "DAYS")]
-        days: u32,
+        /// Validity period: a number of days, or a duration such as 12h
+        #[arg(
+            long = "days",
+            visible_alias = "validity",
+            default_value = "365",
+            value_name = "DAYS"
+        )]
+        validity: Validity,
     },
 }
 
@@ -81,10 +98,10 @@ struct Common {
 
 pub(crate) fn run(args: CertArgs) -> Result<ExitCode> {
     match args.action {
-        Action::Init { common, days } => {
-            Authority::make(&common.ca, days)?;
+        Action::Init { common, validity } => {
+            Authority::make(&common.ca, validity)?;
             say!(
-                "{} has a new CA, valid for {days} days. Keep its ca.key private: it can issue \
+                "{} has a new CA, valid for {validity}. Keep its ca.key private: it can issue \
                  certificates for any node or user.",
                 common.ca.display()
             );
@@ -93,17 +110,17 @@ pub(crate) fn run(args: CertArgs) -> Result<ExitCode> {
             hosts,
             common,
             out,
-            days,
+            validity,
         } => {
             let holder = Holder::Node(&hosts);
-            issue(&common, &hosts[0], out, &holder, days)?;
+            issue(&common, &hosts[0], out, &holder, validity)?;
         }
         Action::Client {
             name,
             common,
             out,
-            days,
-        } => issue(&common, &name, out, &Holder::Client(&name), days)?,
+            validity,
+        } => issue(&common, &name, out, &Holder::Client(&name), validity)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -113,7 +130,7 @@ fn issue(
     name: &str,
     out: Option<PathBuf>,
     holder: &Holder<'_>,
-    days: u32,
+    validity: Validity,
 ) -> Result<()> {
     let out = match out {
         Some(out) => out,
@@ -127,8 +144,8 @@ fn issue(
         None => PathBuf::from(name),
     };
     let authority = Authority::open(&common.ca)?;
-    let outlived = authority.expires_within(days)?;
-    authority.issue(&out, holder, days)?;
+    let outlived = authority.expires_within(validity)?;
+    authority.issue(&out, holder, validity)?;
     if let Some(day) = outlived {
         note!(
             "warning: the CA expires first, on {day}; clients that use OpenSSL refuse this \
@@ -136,7 +153,7 @@ fn issue(
         );
     }
     say!(
-        "{} has a certificate for {name}, valid for {days} days: pass it to --tls-dir",
+        "{} has a certificate for {name}, valid for {validity}: pass it to --tls-dir",
         out.display()
     );
     Ok(())

@@ -17,6 +17,7 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, date_time_ymd,
 };
 
+use super::Validity;
 use crate::error::Hint;
 
 /// The authority's private key.
@@ -24,7 +25,8 @@ const AUTHORITY_KEY_FILE: &str = "ca.key";
 
 /// Certificates are backdated by this much, to allow for clock skew.
 const EARLIER: Duration = Duration::from_secs(3_600);
-const DAY: Duration = Duration::from_secs(24 * 3_600);
+/// A certificate with a shorter validity may expire before it can be verified.
+const VERIFIABLE: Duration = Duration::from_secs(10);
 
 /// A certificate authority (CA).
 pub(crate) struct Authority {
@@ -48,7 +50,7 @@ pub(crate) enum Holder<'a> {
 
 impl Authority {
     /// Creates a CA in a directory that has none.
-    pub(crate) fn make(dir: &Path, days: u32) -> Result<Self> {
+    pub(crate) fn make(dir: &Path, validity: Validity) -> Result<Self> {
         let (path, key_path) = (dir.join(AUTHORITY_FILE), dir.join(AUTHORITY_KEY_FILE));
         let _locked = lock_dir(dir)?;
         ensure!(
@@ -61,7 +63,7 @@ impl Authority {
         let key = KeyPair::generate()?;
         // Two CAs must not have the same name.
         let name = format!("{OWN_AUTHORITY_PREFIX}{:08x}", stdx::random_id() >> 32);
-        let mut params = params(&name, days)?;
+        let mut params = params(&name, validity)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&key)?.pem();
@@ -130,17 +132,17 @@ impl Authority {
         })
     }
 
-    /// The CA's last day, if a certificate that is issued now for `days` outlives it.
-    pub(crate) fn expires_within(&self, days: u32) -> Result<Option<&str>> {
-        let end = params("any", days)?.not_after.date().to_string();
+    /// The CA's last day, if a certificate that is issued now for `validity` outlives it.
+    pub(crate) fn expires_within(&self, validity: Validity) -> Result<Option<&str>> {
+        let end = params("any", validity)?.not_after.date().to_string();
         Ok(self.last_day.as_deref().filter(|day| *day < end.as_str()))
     }
 
     /// Puts a certificate, its key and the authority's certificate into a directory.
-    pub(crate) fn issue(&self, dir: &Path, holder: &Holder<'_>, days: u32) -> Result<()> {
+    pub(crate) fn issue(&self, dir: &Path, holder: &Holder<'_>, validity: Validity) -> Result<()> {
         let mut params = match holder {
             Holder::Node(hosts) => {
-                let mut params = params(&hosts[0], days)?;
+                let mut params = params(&hosts[0], validity)?;
                 let own = LOOPBACK_NAMES.map(str::to_owned);
                 let mut names: Vec<String> = hosts.iter().cloned().chain(own).collect();
                 names.sort_unstable();
@@ -161,7 +163,7 @@ impl Authority {
                 params
             }
             Holder::Client(name) => {
-                let mut params = params(name, days)?;
+                let mut params = params(name, validity)?;
                 params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
                 params
             }
@@ -170,8 +172,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = self.has_key_id;
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
-        // With `--days 0` it has expired as soon as it is issued.
-        if days > 0 {
+        if validity.0 >= VERIFIABLE {
             let checked =
                 listen::check_issued(dir, self.certificate.as_bytes(), certificate.as_bytes());
             checked.map_err(|error| {
@@ -217,7 +218,7 @@ fn issuer_name(attributes: &[NameAttribute]) -> Option<DistinguishedName> {
     Some(name)
 }
 
-fn params(name: &str, days: u32) -> Result<CertificateParams> {
+fn params(name: &str, validity: Validity) -> Result<CertificateParams> {
     ensure!(
         !name.is_empty() && name.len() <= 64,
         Hint::new(
@@ -232,7 +233,7 @@ fn params(name: &str, days: u32) -> Result<CertificateParams> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now.saturating_sub(EARLIER);
-    params.not_after = epoch + now + DAY * days;
+    params.not_after = epoch + now + validity.0;
     Ok(params)
 }
 
@@ -270,14 +271,16 @@ mod tests {
     #[test]
     fn a_failed_renewal_keeps_the_old_key_and_certificate() {
         let root = tempfile::tempdir().unwrap();
-        let authority = Authority::make(&root.path().join("ca"), 1).unwrap();
+        let authority = Authority::make(&root.path().join("ca"), Validity::days(1)).unwrap();
         let (dir, holder) = (root.path().join("ann"), Holder::Client("ann"));
         let read = || [KEY_FILE, CERTIFICATE_FILE].map(|name| fs::read(dir.join(name)).unwrap());
-        authority.issue(&dir, &holder, 1).unwrap();
+        authority.issue(&dir, &holder, Validity::days(1)).unwrap();
         let old = read();
         // The last file cannot be staged.
         fs::create_dir(dir.join("tls.new")).unwrap();
-        authority.issue(&dir, &holder, 1).unwrap_err();
+        authority
+            .issue(&dir, &holder, Validity::days(1))
+            .unwrap_err();
         assert_eq!(read(), old);
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 4);
     }
@@ -287,10 +290,13 @@ mod tests {
         // Dates from 2050 on have another encoding.
         for days in [30, 30_000] {
             let dir = tempfile::tempdir().unwrap();
-            let made = Authority::make(dir.path(), days).unwrap();
+            let made = Authority::make(dir.path(), Validity::days(days)).unwrap();
             let opened = Authority::open(dir.path()).unwrap();
-            assert_eq!(opened.expires_within(days - 1).unwrap(), None);
-            let last_day = opened.expires_within(days + 1).unwrap();
+            assert_eq!(
+                opened.expires_within(Validity::days(days - 1)).unwrap(),
+                None
+            );
+            let last_day = opened.expires_within(Validity::days(days + 1)).unwrap();
             assert_eq!(last_day, Some(&*made.last_day.unwrap()));
         }
     }
@@ -300,13 +306,18 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("ca");
         let made = std::thread::scope(|scope| {
-            let threads = [(); 4].map(|()| scope.spawn(|| Authority::make(&dir, 1).is_ok()));
+            let threads =
+                [(); 4].map(|()| scope.spawn(|| Authority::make(&dir, Validity::days(1)).is_ok()));
             threads.map(|thread| thread.join().unwrap())
         });
         assert_eq!(made.iter().filter(|is_made| **is_made).count(), 1);
         let authority = Authority::open(&dir).unwrap();
         authority
-            .issue(&root.path().join("ann"), &Holder::Client("ann"), 1)
+            .issue(
+                &root.path().join("ann"),
+                &Holder::Client("ann"),
+                Validity::days(1),
+            )
             .unwrap();
     }
 }

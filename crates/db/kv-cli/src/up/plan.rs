@@ -9,7 +9,7 @@ use kv::client::{Credentials, Options};
 use listen::{Demand, Reach, Tls};
 use serde::{Deserialize, Serialize};
 
-use crate::cert::{Authority, Holder};
+use crate::cert::{Authority, Holder, Validity};
 use crate::cluster::Policy;
 use crate::error::Hint;
 use crate::up::UpArgs;
@@ -25,7 +25,7 @@ const NODES_MAX: u16 = 9;
 const TLS_DIR: &str = "tls";
 pub(crate) const NODE_TLS_DIR: &str = "node";
 /// Long enough for any local experiment.
-const CERTIFICATE_DAYS: u32 = 3_650;
+const CERTIFICATE_VALIDITY: Validity = Validity::days(3_650);
 
 /// The description of a directory's cluster; written once.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -235,11 +235,11 @@ fn make_certificates(dir: &Path) -> Result<()> {
     let authority = if dir.exists() {
         Authority::open(dir)
     } else {
-        Authority::make(dir, CERTIFICATE_DAYS)
+        Authority::make(dir, CERTIFICATE_VALIDITY)
     };
     let hosts = ["localhost".to_owned()];
     let node = dir.join(NODE_TLS_DIR);
-    authority?.issue(&node, &Holder::Node(&hosts), CERTIFICATE_DAYS)
+    authority?.issue(&node, &Holder::Node(&hosts), CERTIFICATE_VALIDITY)
 }
 
 /// Initializes a directory for a cluster.
