@@ -1,9 +1,11 @@
 //! Notifications to clients that hang, disconnect or cannot be called back.
 
 use std::net::TcpListener;
-use std::time::Instant;
+use std::sync::mpsc;
 
 use market_proto::classic::v1 as pb;
+use tokio::task::spawn_blocking;
+use tokio::time::{self, Instant};
 
 use crate::world::{End, LONG, OK, Running, seller_with_item};
 
@@ -38,7 +40,21 @@ async fn wish(market: &Running, item_id: u64, buyer: &str) {
     assert_eq!(reply.status, OK, "{}", reply.reason);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// Runs a future while tokio's clock stands still, so that it fails if it waits for any timeout.
+async fn without_timeouts(future: impl Future<Output = ()>) {
+    time::pause();
+    let paused_at = Instant::now();
+    // A paused clock does not advance while a blocking task runs.
+    let (_running, ended) = mpsc::sync_channel::<()>(0);
+    let deadline = spawn_blocking(move || ended.recv_timeout(LONG));
+    tokio::select! {
+        () = future => assert_eq!(Instant::now(), paused_at),
+        _ = deadline => panic!("still waiting after {LONG:?} of real time"),
+    }
+    time::resume();
+}
+
+#[tokio::test]
 async fn add_to_wish_list_tells_of_every_update() {
     let dir = tempfile::tempdir().unwrap();
     let market = Running::start(dir.path()).await;
@@ -50,16 +66,17 @@ async fn add_to_wish_list_tells_of_every_update() {
     for buyer in [&hanging_address, "127.0.0.1:1", &anna.address, &ben.address] {
         wish(&market, item_id, buyer).await;
     }
-    let begin = Instant::now();
-    for quantity in [9, 0] {
-        update(&market, "127.0.0.1:6001", item_id, quantity).await;
-        for buyer in [&mut anna, &mut ben] {
-            let item = buyer.next().await;
-            assert_eq!((item.quantity, item.price_cents), (quantity, 100));
+    // The others do not wait for the silent client.
+    without_timeouts(async {
+        for quantity in [9, 0] {
+            update(&market, "127.0.0.1:6001", item_id, quantity).await;
+            for buyer in [&mut anna, &mut ben] {
+                let item = buyer.next().await;
+                assert_eq!((item.quantity, item.price_cents), (quantity, 100));
+            }
         }
-    }
-    // The silent client has a timeout of 5 seconds: the others did not wait for it.
-    assert!(begin.elapsed().as_secs() < 4, "{:?}", begin.elapsed());
+    })
+    .await;
     market.stop().await;
 }
 
@@ -114,7 +131,7 @@ async fn notifications_are_streamed_from_any_number_on() {
         .unwrap()
         .into_inner();
     let mut next = async || {
-        let news = tokio::time::timeout(LONG, news.message()).await.unwrap();
+        let news = time::timeout(LONG, news.message()).await.unwrap();
         let news = news.unwrap().unwrap();
         (news.number, news.item.unwrap().quantity)
     };
