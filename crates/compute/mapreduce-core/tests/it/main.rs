@@ -11,6 +11,7 @@ mod bench;
 mod bounds;
 mod budgets;
 mod clocks;
+mod crashes;
 mod drawn;
 mod journal;
 mod leader;
