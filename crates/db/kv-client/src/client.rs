@@ -56,7 +56,7 @@ pub use watch::Watch;
 /// The initial and maximum backoff between attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
-/// Longer timeouts, such as `Duration::MAX`, are cut to these 100 years. They would overflow an
+/// Longer timeouts, such as `Duration::MAX`, are clamped to 100 years. They would overflow an
 /// `Instant`, or the `grpc-timeout` header.
 const TIMEOUT_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 

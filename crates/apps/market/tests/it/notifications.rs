@@ -40,7 +40,7 @@ async fn wish(market: &Running, item_id: u64, buyer: &str) {
     assert_eq!(reply.status, OK, "{}", reply.reason);
 }
 
-/// Runs a future while tokio's clock stands still, so that it fails if it waits for any timeout.
+/// Runs a future while tokio's clock is paused, so that it fails if it waits for any timeout.
 async fn without_timeouts(future: impl Future<Output = ()>) {
     time::pause();
     let paused_at = Instant::now();

@@ -6,8 +6,8 @@ use mapreduce_core::{Config, Job, Outcome, Plan, Report, Stage, ToWorker, Worker
 
 use crate::bench::{Bench, PLAN, report};
 
-/// Three workers with the default timeouts. Seven crashes lose a worker's map outputs, and one
-/// attempt hangs.
+/// Three workers with the default timeouts. Four maps and three reduces crash their worker, which
+/// restarts without its map outputs. One attempt hangs.
 #[test]
 fn test_crash() {
     const WORKERS: [u64; 3] = [1, 2, 3];

@@ -427,6 +427,7 @@ async fn test_leader_partition_4a() {
 }
 
 /// MIT 6.5840, lab 4A: commands that wait for a quorum complete when their server shuts down.
+/// The limit is in real time, because the worker thread drains for 2 s on the system's clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn test_shutdown_4a() {
     let mut cluster = TestCluster::started(3).await;
