@@ -78,7 +78,7 @@ pub(crate) struct OfferPage {
 pub(crate) struct Catalogue {
     records: Records,
     known: RwLock<Cache>,
-    looked: Mutex<Option<Refresh>>,
+    last_refresh: Mutex<Option<Refresh>>,
 }
 
 /// The start time and outcome of the last refresh.
@@ -93,7 +93,7 @@ impl Catalogue {
         Self {
             records,
             known: RwLock::default(),
-            looked: Mutex::default(),
+            last_refresh: Mutex::default(),
         }
     }
 
@@ -297,22 +297,22 @@ impl Catalogue {
     /// Refreshes the cache. Concurrent callers share one refresh.
     pub(crate) async fn follow(&self) -> Result<(), Refusal> {
         let asked = Instant::now();
-        let mut looked = self.looked.lock().await;
-        if let Some(look) = &*looked
-            && look.begun >= asked
+        let mut last_refresh = self.last_refresh.lock().await;
+        if let Some(last) = &*last_refresh
+            && last.begun >= asked
         {
-            return look.outcome.clone();
+            return last.outcome.clone();
         }
         let begun = Instant::now();
-        let outcome = self.look().await;
-        *looked = Some(Refresh {
+        let outcome = self.refresh().await;
+        *last_refresh = Some(Refresh {
             begun,
             outcome: outcome.clone(),
         });
         outcome
     }
 
-    async fn look(&self) -> Result<(), Refusal> {
+    async fn refresh(&self) -> Result<(), Refusal> {
         let count = self.records.get::<Count>(&()).await?;
         let count = count.unwrap_or_default();
         let edits = count.edits;

@@ -216,27 +216,27 @@ impl Tls {
 
 /// The problems seen since the certificates were last valid.
 #[derive(Debug, Default)]
-struct Doubts {
+struct Warnings {
     /// The error of the last check.
-    trouble: Option<String>,
-    is_told: bool,
+    error: Option<String>,
+    is_logged: bool,
     /// The time of the last expiry warning.
     reminded: Option<Instant>,
-    has_ended: bool,
+    has_expired: bool,
 }
 
 /// Reloads changed certificates until the last clone is dropped.
 fn watch(shared: &Weak<Shared>) {
-    let mut doubts = Doubts::default();
+    let mut warnings = Warnings::default();
     while let Some(shared) = shared.upgrade() {
-        shared.look(&mut doubts);
+        shared.reload(&mut warnings);
         drop(shared);
         thread::sleep(CHECK_INTERVAL);
     }
 }
 
 impl Shared {
-    fn look(&self, doubts: &mut Doubts) {
+    fn reload(&self, warnings: &mut Warnings) {
         let present = Arc::clone(&self.certificates.read());
         let dir = self.dir.display();
         let renewed = Files::read(&self.dir).and_then(|files| {
@@ -248,36 +248,36 @@ impl Shared {
             Ok(Some(certificates))
         });
         match renewed {
-            Ok(None) => (doubts.trouble, doubts.is_told) = (None, false),
+            Ok(None) => (warnings.error, warnings.is_logged) = (None, false),
             // Only clients may lack their own certificate.
             Ok(Some(certificates)) if certificates.server.is_none() && present.server.is_some() => {
-                doubts.note(&self.dir, "the certificate is missing".to_owned());
+                warnings.note(&self.dir, "the certificate is missing".to_owned());
             }
             Ok(Some(certificates)) => {
                 let left = certificates.until.map(days_left);
                 let good = left.map_or_else(String::new, |days| format!(", valid for {days} days"));
                 tracing::info!("reloaded the certificates in {dir}{good}");
                 *self.certificates.write() = Arc::new(certificates);
-                *doubts = Doubts::default();
+                *warnings = Warnings::default();
             }
-            Err(error) => doubts.note(&self.dir, error.to_string()),
+            Err(error) => warnings.note(&self.dir, error.to_string()),
         }
         let until = self.certificates.read().until;
         if let Some(until) = until {
-            doubts.remind(&self.dir, seconds_left(until));
+            warnings.remind(&self.dir, seconds_left(until));
         }
     }
 }
 
-impl Doubts {
+impl Warnings {
     /// Logs a warning if the certificate expires soon or has expired. `left` is in seconds.
     fn remind(&mut self, dir: &Path, left: u64) {
-        let has_just_ended = left == 0 && !self.has_ended;
+        let has_just_expired = left == 0 && !self.has_expired;
         let is_reminded = self.reminded.is_some_and(|since| since.elapsed() < DAY);
-        if left >= SOON.as_secs() || is_reminded && !has_just_ended {
+        if left >= SOON.as_secs() || is_reminded && !has_just_expired {
             return;
         }
-        (self.reminded, self.has_ended) = (Some(Instant::now()), left == 0);
+        (self.reminded, self.has_expired) = (Some(Instant::now()), left == 0);
         let dir = dir.display();
         match left / 3_600 {
             _ if left == 0 => tracing::error!(
@@ -293,17 +293,17 @@ impl Doubts {
         }
     }
 
-    fn note(&mut self, dir: &Path, trouble: String) {
-        let is_lasting = self.trouble.as_ref() == Some(&trouble);
-        if is_lasting && !self.is_told {
-            self.is_told = true;
+    fn note(&mut self, dir: &Path, error: String) {
+        let is_lasting = self.error.as_ref() == Some(&error);
+        if is_lasting && !self.is_logged {
+            self.is_logged = true;
             tracing::warn!(
-                "the new certificates in {} were rejected; keeping the old ones: {trouble}",
+                "the new certificates in {} were rejected; keeping the old ones: {error}",
                 dir.display()
             );
         }
         if !is_lasting {
-            (self.trouble, self.is_told) = (Some(trouble), false);
+            (self.error, self.is_logged) = (Some(error), false);
         }
     }
 }

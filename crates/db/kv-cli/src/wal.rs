@@ -15,7 +15,7 @@ use crate::error::Hint;
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WalArgs {
     #[command(subcommand)]
-    look: Inspect,
+    action: Inspect,
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -42,7 +42,7 @@ enum Inspect {
 }
 
 pub(crate) fn run(args: WalArgs) -> Result<ExitCode> {
-    match args.look {
+    match args.action {
         Inspect::Dump { dir, full } => {
             let extent = if full { Extent::Full } else { Extent::Brief };
             let dir = log_dir(&dir)?;

@@ -35,7 +35,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// delay them.
 const CHUNK_PERIOD: Duration = Duration::from_micros(1_940);
 /// The interval at which write activity is sampled, and the most delay that pacing makes up for.
-const LOOK_PERIOD: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The capacity of the queue of chunks for the client.
 const CHUNKS_MAX: usize = 8;
 /// The niceness of a backup's thread. Under CPU contention it gets about a quarter of a request
@@ -173,7 +173,7 @@ impl Sending {
 
 /// Throttles the chunks of a backup while clients write.
 struct Pace {
-    looked: Instant,
+    checked_at: Instant,
     applied_bytes: u64,
     is_busy: bool,
     due: Instant,
@@ -182,7 +182,7 @@ struct Pace {
 impl Pace {
     const fn new(now: Instant, applied_bytes: u64) -> Self {
         Self {
-            looked: now,
+            checked_at: now,
             applied_bytes,
             is_busy: true,
             due: now,
@@ -191,11 +191,11 @@ impl Pace {
 
     /// How long to wait before the next chunk.
     fn pause(&mut self, now: Instant, applied_bytes: impl FnOnce() -> u64) -> Duration {
-        if now >= self.looked + LOOK_PERIOD {
+        if now >= self.checked_at + CHECK_INTERVAL {
             let before = std::mem::replace(&mut self.applied_bytes, applied_bytes());
             self.is_busy = before != self.applied_bytes;
-            self.due = self.due.max(now - LOOK_PERIOD);
-            self.looked = now;
+            self.due = self.due.max(now - CHECK_INTERVAL);
+            self.checked_at = now;
         }
         self.due = if self.is_busy {
             self.due + CHUNK_PERIOD
@@ -304,6 +304,6 @@ mod tests {
         for _ in 0..1_000 {
             now += pace.pause(now, || 100);
         }
-        assert!(now - began < 100 * CHUNK_PERIOD + 3 * LOOK_PERIOD);
+        assert!(now - began < 100 * CHUNK_PERIOD + 3 * CHECK_INTERVAL);
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn found(reply: Reply) -> Result<Bytes, Failure> {
 
 /// Reads a key's version and string from the locally applied state. An absent key has version 0 and
 /// an empty string.
-pub(super) fn look(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
+pub(super) fn read_local(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
     let view = handle.database().view();
     if !view.has_all_slots() {
         return Err(ReplyError::Elsewhere.into());
@@ -84,11 +84,11 @@ fn string(record: Option<(Meta, Bytes)>) -> Result<(u64, Bytes), Failure> {
     }
 }
 
-/// As `look`, but linearizable, and from whichever group has the key.
+/// As `read_local`, but linearizable, and from whichever group has the key.
 async fn present(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
     if !handle.database().is_sharded() {
         handle.database().read_barrier().await?;
-        return look(handle, key);
+        return read_local(handle, key);
     }
     let mut batch = Batch::new();
     let with_value = true;

@@ -354,7 +354,9 @@ impl Connection {
                 (What::Get(key), _) => {
                     let stored = match (replies.next(), confirmed) {
                         (Some(reply), _) => access::found(reply),
-                        (None, Ok(())) => access::look(&self.handle, &key).map(|(_, found)| found),
+                        (None, Ok(())) => {
+                            access::read_local(&self.handle, &key).map(|(_, found)| found)
+                        }
                         (None, Err(error)) => Err(error.into()),
                     };
                     self.tell(&key, stored).await

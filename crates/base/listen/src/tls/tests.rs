@@ -186,7 +186,7 @@ fn unusable_certificates_are_refused_at_startup_and_at_reload() {
         for name in ["tls.crt", "tls.key"] {
             fs::copy(dir.path().join(name), own.path().join(name)).unwrap();
         }
-        running.0.look(&mut Doubts::default());
+        running.0.reload(&mut Warnings::default());
         running.certificates().mark
     };
     for (hosts, usages, cause) in [

@@ -53,8 +53,8 @@ pub(super) enum Inspect {
     },
 }
 
-pub(super) fn run(look: Inspect) -> Result<ExitCode> {
-    match look {
+pub(super) fn run(action: Inspect) -> Result<ExitCode> {
+    match action {
         Inspect::Check { from } => check(&from),
         Inspect::Dump { from, full, json } => dump(&from, full, json),
     }?;

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 use crate::client::{Client, Failed, Options};
 
 /// The interval at which a connected client's admission is checked again.
-const LOOK_PERIOD: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The timeout for admitting a new client.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -105,7 +105,7 @@ impl Users {
         pass: watch::Sender<Option<Status>>,
     ) {
         let refusal = loop {
-            sleep(LOOK_PERIOD).await;
+            sleep(POLL_INTERVAL).await;
             {
                 let mut passes = self.0.passes.lock();
                 // Only the cache's own receiver is left.

@@ -88,12 +88,12 @@ impl ClockWatch {
     }
 
     /// The time of the last check.
-    pub(crate) const fn looked_at(&self) -> Instant {
+    pub(crate) const fn checked_at(&self) -> Instant {
         self.last.now
     }
 
     /// Checks a new reading.
-    pub(crate) fn look(&mut self, reading: Reading) -> Option<Disruption> {
+    pub(crate) fn check(&mut self, reading: Reading) -> Option<Disruption> {
         let last = core::mem::replace(&mut self.last, reading);
         let found = compare(last, reading);
         if found.is_some() {
@@ -152,7 +152,7 @@ mod tests {
         let mut found = Vec::new();
         for _ in 0..millis / 100 {
             let by_clock = 100 * MS + 100 * ppm;
-            found.extend(watch.look(later(watch.last, 100 * MS, by_clock, by_clock)));
+            found.extend(watch.check(later(watch.last, 100 * MS, by_clock, by_clock)));
         }
         found
     }
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(run(&mut watch, 60_000, 1_000), []);
         // A long gap between checks is not a disruption.
         let reading = later(watch.last, 3_600_000 * MS, 3_600_100 * MS, 3_600_100 * MS);
-        assert_eq!(watch.look(reading), None);
+        assert_eq!(watch.check(reading), None);
     }
 
     #[test]
@@ -194,10 +194,10 @@ mod tests {
         let mut watch = watch();
         let forwards = later(watch.last, 10 * MS, 10 * MS, 21 * MS);
         let by = Duration::from_millis(11);
-        assert_eq!(watch.look(forwards), Some(Disruption::WallSet { by }));
+        assert_eq!(watch.check(forwards), Some(Disruption::WallSet { by }));
         let mut backwards = later(watch.last, 10 * MS, 10 * MS, 0);
         backwards.wall -= MS;
-        assert_eq!(watch.look(backwards), Some(Disruption::WallSet { by }));
+        assert_eq!(watch.check(backwards), Some(Disruption::WallSet { by }));
         assert_eq!(run(&mut watch, 20_000, 0), [], "it was told once");
     }
 
@@ -206,7 +206,7 @@ mod tests {
         let mut watch = watch();
         let woken = later(watch.last, 10 * MS, 5_010 * MS, 5_010 * MS);
         let by = Duration::from_secs(5);
-        assert_eq!(watch.look(woken), Some(Disruption::Leapt { by }));
+        assert_eq!(watch.check(woken), Some(Disruption::Leapt { by }));
         assert_eq!(run(&mut watch, 20_000, 0), []);
     }
 

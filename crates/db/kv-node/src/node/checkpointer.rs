@@ -33,7 +33,7 @@ use crate::node::status::Saved;
 use crate::transport::Transport;
 
 /// The interval at which free disk space and the queues are checked.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Pause after a checkpoint that found the disk full.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
@@ -111,7 +111,7 @@ impl Checkpointer {
         let mut state = self.state.lock();
         if !state.closed && !state.woken {
             // A timeout and a wake-up are dealt with alike.
-            let _timed_out = self.notifier.wait_for(&mut state, LOOK_PERIOD);
+            let _timed_out = self.notifier.wait_for(&mut state, POLL_INTERVAL);
         }
         state.woken = false;
         state.closed.then_some(state.finish)

@@ -10,7 +10,7 @@ use crate::clock::watch::{ClockWatch, overslept};
 use crate::node::bounded_clock::BoundedClock;
 
 /// The minimum interval between clock comparisons, each of which costs several clock reads.
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The maximum age of the bounds on the true time. They widen by the allowed drift meanwhile: by 50
 /// us with the default of 500 ppm.
@@ -32,14 +32,14 @@ pub(crate) struct Clocks {
 impl Clocks {
     /// Returns true if a clock disruption has invalidated all measurements so far. `sleep` holds
     /// the requested and the actual duration of this thread's sleep.
-    pub(crate) fn look(&mut self, now: Instant, sleep: Option<(Duration, Duration)>) -> bool {
+    pub(crate) fn check(&mut self, now: Instant, sleep: Option<(Duration, Duration)>) -> bool {
         let mut found = sleep.and_then(|(asked, slept)| overslept(asked, slept));
-        let is_due = |watch: &ClockWatch| now.since(watch.looked_at()) >= LOOK_PAUSE;
+        let is_due = |watch: &ClockWatch| now.since(watch.checked_at()) >= CHECK_INTERVAL;
         if self.watch.as_ref().is_none_or(is_due)
             && let Some(reading) = clock::reading()
         {
             match &mut self.watch {
-                Some(watch) => found = watch.look(reading).or(found),
+                Some(watch) => found = watch.check(reading).or(found),
                 None => self.watch = Some(ClockWatch::new(reading)),
             }
         }

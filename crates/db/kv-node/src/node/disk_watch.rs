@@ -47,7 +47,7 @@ pub(crate) struct Hang {
 
 impl Hang {
     /// Checks the call in progress. Returns true if it hangs.
-    pub(crate) fn look(&mut self, now: Instant, call: Option<Instant>, limit: Duration) -> bool {
+    pub(crate) fn check(&mut self, now: Instant, call: Option<Instant>, limit: Duration) -> bool {
         let Some(since) = call.filter(|since| now.since(*since) >= limit) else {
             self.suspect = None;
             return false;
@@ -74,15 +74,15 @@ mod tests {
     fn a_call_that_does_not_come_back_is_a_hang_and_a_process_that_stood_still_is_not() {
         let limit = Duration::from_secs(60);
         let mut hang = Hang::default();
-        assert!(!hang.look(at(59_000), Some(at(0)), limit));
-        assert!(!hang.look(at(60_000), Some(at(0)), limit));
-        assert!(!hang.look(at(60_900), Some(at(0)), limit));
-        assert!(hang.look(at(61_000), Some(at(0)), limit));
+        assert!(!hang.check(at(59_000), Some(at(0)), limit));
+        assert!(!hang.check(at(60_000), Some(at(0)), limit));
+        assert!(!hang.check(at(60_900), Some(at(0)), limit));
+        assert!(hang.check(at(61_000), Some(at(0)), limit));
 
         // The process was paused for an hour; then the call returns, and another one begins.
         let mut hang = Hang::default();
-        assert!(!hang.look(at(3_600_000), Some(at(0)), limit));
-        assert!(!hang.look(at(3_600_100), None, limit));
-        assert!(!hang.look(at(3_601_100), Some(at(3_601_000)), limit));
+        assert!(!hang.check(at(3_600_000), Some(at(0)), limit));
+        assert!(!hang.check(at(3_600_100), None, limit));
+        assert!(!hang.check(at(3_601_100), Some(at(3_601_000)), limit));
     }
 }

@@ -31,7 +31,7 @@ const VERSION_LINE: &str = "kontiki-lost 1\n";
 const RETURNS: &str = "kontiki-lost 1\nreturns\n";
 
 /// The interval between checks whether the group has removed this node.
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Marks a group's directory as untrustworthy.
 pub(crate) fn lose(dir: &Path) -> io::Result<()> {
@@ -47,7 +47,7 @@ pub(crate) fn is_lost(dir: &Path) -> bool {
 pub(crate) async fn all_renewed(data_dir: &Path) {
     let is_renewed = |(group, _): &(GroupId, _)| !is_lost(&group_dir(data_dir, *group));
     while !hosting::on_disk(data_dir).is_ok_and(|groups| groups.iter().all(is_renewed)) {
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -90,7 +90,7 @@ impl ReplicaHandle {
                 Err(RenewError::Ending) => return,
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

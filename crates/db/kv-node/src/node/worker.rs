@@ -187,7 +187,7 @@ impl Worker {
     fn look_at_clocks(&mut self, slept_from: Instant, asked: Option<Duration>) -> Instant {
         let now = clock::now();
         let sleep = asked.map(|asked| (asked, now.since(slept_from)));
-        let disrupted = self.clocks.look(now, sleep);
+        let disrupted = self.clocks.check(now, sleep);
         let true_time = if self.groups.need_true_time() {
             let clock = &*self.shared.config.bounded_clock;
             self.clocks.true_time(now, clock)
@@ -220,7 +220,7 @@ impl Worker {
     fn check_disk_calls(&mut self, now: Instant) -> Result<(), String> {
         let limit = self.shared.config.disk_hang_timeout;
         let call = self.shared.disk_calls.since();
-        if !self.hang.look(now, call, limit) {
+        if !self.hang.check(now, call, limit) {
             return Ok(());
         }
         let dir = self.shared.config.data_dir.display();

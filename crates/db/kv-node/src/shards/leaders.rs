@@ -32,7 +32,7 @@ pub(super) struct Succession(Option<(NodeId, Instant, LogIndex)>);
 
 impl Succession {
     /// Transfers a data group's leadership when that is due. Returns whether a successor exists.
-    pub(super) async fn look(&mut self, handle: &ReplicaHandle) -> bool {
+    pub(super) async fn tick(&mut self, handle: &ReplicaHandle) -> bool {
         self.pass_on(handle, successor(handle), WELL_MIN).await
     }
 

@@ -39,7 +39,7 @@ pub(super) async fn spread_by_load(handle: ReplicaHandle) {
             if !handle.replica.published.is_leading() {
                 watch.trend = Trend::default();
             } else if round.is_multiple_of(PERIODS) {
-                watch.look(&handle).await?;
+                watch.tick(&handle).await?;
             }
             Ok::<_, ShardError>(())
         };
@@ -84,7 +84,7 @@ struct Watch {
 
 impl Watch {
     /// Adds or removes a group, or else migrates slots away from overloaded groups.
-    async fn look(&mut self, handle: &ReplicaHandle) -> Result<(), ShardError> {
+    async fn tick(&mut self, handle: &ReplicaHandle) -> Result<(), ShardError> {
         let loads = self.add_up(handle);
         let present = handle.shards(None).await?;
         let (homes, ready) = (handle.homes(), ready(handle));

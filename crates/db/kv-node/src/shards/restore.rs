@@ -298,7 +298,7 @@ pub(super) struct Sealed(Option<(u64, Instant)>);
 
 impl Sealed {
     /// Resolves a restore that its coordinator left undecided.
-    pub(super) async fn look(&mut self, handle: &ReplicaHandle) -> Result<(), ExecuteError> {
+    pub(super) async fn tick(&mut self, handle: &ReplicaHandle) -> Result<(), ExecuteError> {
         let sealed = handle.view().sealed_restore();
         let Some(id) = sealed else {
             self.0 = None;

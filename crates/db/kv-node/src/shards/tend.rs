@@ -130,13 +130,13 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
         let leads = role.leader == Some(handle.node().identity.node);
         if role.serves {
             // Boxed: these futures would take 16 KiB in the task of every idle replica.
-            if let Err(error) = Box::pin(sealed.look(&handle)).await {
+            if let Err(error) = Box::pin(sealed.tick(&handle)).await {
                 tracing::debug!("{group}: {}", describe(&error));
             }
             match Box::pin(lead_once(&handle, &home)).await {
                 Ok(true) => continue,
                 Ok(false) => {
-                    let is_waiting = Box::pin(succession.look(&handle)).await;
+                    let is_waiting = Box::pin(succession.tick(&handle)).await;
                     looks_again = is_waiting || !role.dozes || !is_at_rest(&handle);
                 }
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
