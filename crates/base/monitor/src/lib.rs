@@ -2,6 +2,8 @@
 //!
 //! A program implements [`Service`] and hands it to a [`Port`]. The port only reads. The health
 //! checks and the console's scripts need no authentication.
+//!
+//! These commands also share their [`log`] setup and their [`StopSignals`].
 
 mod console;
 pub mod log;
