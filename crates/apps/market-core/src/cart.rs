@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::classic::check_web;
 use crate::draft::{Draft, Entity, Halt};
-use crate::goods::{Hold, Item, Kept, check_quantity, item_on_sale, shelf};
+use crate::goods::{Hold, Item, ReserveFailure, check_quantity, item_on_sale, shelf};
 use crate::key::Key;
 use crate::limits::LINES_MAX;
 use crate::order::{Amend, Method, Order, OrderId, Purchase, Wanted, buy_with};
@@ -159,8 +159,10 @@ pub fn set(
         let name = found.name.clone();
         match kept {
             Ok(()) => {}
-            Err(Kept::TooFew(left)) => return Err(Refusal::TooFew { item, name, left }.into()),
-            Err(Kept::TooMany) => {
+            Err(ReserveFailure::TooFew(left)) => {
+                return Err(Refusal::TooFew { item, name, left }.into());
+            }
+            Err(ReserveFailure::TooMany) => {
                 let why = format!("{name} is in too many carts: try again soon");
                 return Err(Refusal::Limit(why.into()).into());
             }

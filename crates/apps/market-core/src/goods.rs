@@ -148,7 +148,7 @@ impl Shelf {
     }
 
     /// Replaces a holder's reservation. A quantity of 0 releases it.
-    pub(crate) fn hold(&mut self, hold: Hold, now: Moment) -> Result<(), Kept> {
+    pub(crate) fn hold(&mut self, hold: Hold, now: Moment) -> Result<(), ReserveFailure> {
         self.holds
             .retain(|other| other.until > now && other.by != hold.by);
         if hold.quantity == 0 {
@@ -156,10 +156,10 @@ impl Shelf {
         }
         let free = self.free(now);
         if hold.quantity > free {
-            return Err(Kept::TooFew(free));
+            return Err(ReserveFailure::TooFew(free));
         }
         if self.holds.len() == HOLDS_MAX {
-            return Err(Kept::TooMany);
+            return Err(ReserveFailure::TooMany);
         }
         self.holds.push(hold);
         Ok(())
@@ -197,7 +197,7 @@ impl Shelf {
 
 /// The reason why a reservation fails.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Kept {
+pub(crate) enum ReserveFailure {
     TooFew(i64),
     TooMany,
 }

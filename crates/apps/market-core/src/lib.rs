@@ -28,13 +28,13 @@
 
 pub mod address;
 pub mod audit;
+mod batcher;
 pub mod cart;
 pub mod category;
 pub mod checkout;
 pub mod classic;
 pub mod coupon;
 pub mod delivery;
-mod desk;
 mod draft;
 pub mod edit;
 pub mod format;
@@ -68,7 +68,7 @@ mod text;
 pub mod wish;
 pub mod words;
 
-pub use desk::{Action, Commit, Decided, Desk, Request, request};
+pub use batcher::{Action, Commit, Decided, Desk, Request, request};
 pub use draft::{Draft, Entity, Halt, Loaded, decode, read_lines};
 pub use key::Key;
 pub use moment::Moment;

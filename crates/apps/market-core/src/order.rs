@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::address::Address;
 use crate::coupon;
 use crate::draft::{Draft, Entity, Halt};
-use crate::goods::{Hold, Item, Kept, Shelf, check_quantity, item_on_sale, shelf};
+use crate::goods::{Hold, Item, ReserveFailure, Shelf, check_quantity, item_on_sale, shelf};
 use crate::journal::{Entry, What};
 use crate::key::Key;
 use crate::limits::{LINES_MAX, TOTAL_MAX, WORD_BYTES_MAX};
@@ -656,10 +656,10 @@ fn too_few(line: &Line, left: i64) -> Refusal {
     }
 }
 
-fn not_kept(line: &Line, kept: Kept) -> Refusal {
+fn not_kept(line: &Line, kept: ReserveFailure) -> Refusal {
     match kept {
-        Kept::TooFew(left) => too_few(line, left),
-        Kept::TooMany => Refusal::Limit(
+        ReserveFailure::TooFew(left) => too_few(line, left),
+        ReserveFailure::TooMany => Refusal::Limit(
             format!("too many unpaid orders for {}: try again soon", line.name).into(),
         ),
     }

@@ -96,7 +96,7 @@ fn as_entry(asked: pb::ImportRequest) -> import::Entry {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Office {
+pub(crate) struct AdminService {
     site: Arc<Site>,
     /// By the hash of an item's name: held from looking the name up until the item is stored, so
     /// that overlapping imports list it once.
@@ -114,7 +114,7 @@ fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
     Err(Status::permission_denied(why))
 }
 
-impl Office {
+impl AdminService {
     pub(crate) fn new(site: Arc<Site>) -> Self {
         Self {
             site,
@@ -234,7 +234,7 @@ async fn items(
 }
 
 #[grpc_macros::service]
-impl Service for Office {
+impl Service for AdminService {
     type LedgerStream = Pin<Box<dyn Stream<Item = Result<pb::LedgerLine, Status>> + Send>>;
 
     async fn ledger(

@@ -41,7 +41,7 @@ pub(crate) struct Counter(mpsc::Sender<Box<dyn Request>>, Arc<Tasks>);
 
 /// The task that batches and commits the requests.
 #[derive(Debug)]
-pub(crate) struct Clerk {
+pub(crate) struct Committer {
     desk: Desk,
     records: Records,
     requests: mpsc::Receiver<Box<dyn Request>>,
@@ -54,15 +54,15 @@ pub(crate) fn open(
     name: &str,
     notifier: Notifier,
     tasks: Arc<Tasks>,
-) -> (Counter, Clerk) {
+) -> (Counter, Committer) {
     let (sender, requests) = mpsc::channel(WAITING_MAX);
-    let clerk = Clerk {
+    let committer = Committer {
         desk: Desk::new(name),
         records,
         requests,
         notifier,
     };
-    (Counter(sender, tasks), clerk)
+    (Counter(sender, tasks), committer)
 }
 
 impl Counter {
@@ -94,7 +94,7 @@ impl Counter {
     }
 }
 
-impl Clerk {
+impl Committer {
     /// Serves until all handles are dropped.
     ///
     /// # Errors

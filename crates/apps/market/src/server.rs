@@ -23,13 +23,13 @@ use tonic::service::Routes;
 use tonic::transport::Server as Grpc;
 use tracing::{debug, warn};
 
-use crate::admin_service::Office;
+use crate::admin_service::AdminService;
 use crate::callbacks::CallbackSender;
 use crate::catalogue::Catalogue;
 use crate::classic::Classic;
 use crate::connections::arrivals;
 use crate::console::Console;
-use crate::counter::{self, Clerk};
+use crate::counter::{self, Committer};
 use crate::demo;
 use crate::format;
 use crate::integrations::{IntegrationError, Integrations, Services};
@@ -150,7 +150,7 @@ pub struct Server {
     is_demo: bool,
     store: Store,
     shop: Arc<Shop>,
-    clerk: Option<Clerk>,
+    committer: Option<Committer>,
     callbacks: CallbackSender,
     news: mpsc::Receiver<market_core::Party>,
     fans: mpsc::Receiver<market_core::wish::FanId>,
@@ -211,7 +211,8 @@ impl Server {
             let notifier = Notifier::new(callback_queue);
             let records = Records::new(store.clone(), &config.store)?;
             let tasks = Arc::clone(&services.tasks);
-            let (counter, clerk) = counter::open(records.clone(), &name, notifier.clone(), tasks);
+            let (counter, committer) =
+                counter::open(records.clone(), &name, notifier.clone(), tasks);
             let catalogue = load_catalogue(&records).await?;
             let (closing, is_closing) = watch::channel(false);
             let (fan_sender, fans) = mpsc::channel(FANS_MAX);
@@ -252,7 +253,7 @@ impl Server {
                 is_demo,
                 store,
                 shop,
-                clerk: Some(clerk),
+                committer: Some(committer),
                 callbacks,
                 news,
                 fans,
@@ -296,8 +297,8 @@ impl Server {
 
     fn serve(mut self, shutdown: Boxed<'static, ()>) -> Boxed<'static, Result<(), ServeError>> {
         Box::pin(async move {
-            let clerk = self.clerk.take().expect("a server runs once");
-            let mut clerk = tokio::spawn(clerk.serve());
+            let committer = self.committer.take().expect("a server runs once");
+            let mut committer = tokio::spawn(committer.serve());
             let mut helpers = JoinSet::new();
             helpers.spawn(self.callbacks.run(self.news));
             let shop = Arc::clone(&self.shop);
@@ -339,7 +340,7 @@ impl Server {
                     debug!("some clients did not disconnect in time");
                     Ok(())
                 }
-                ended = &mut clerk => match ended {
+                ended = &mut committer => match ended {
                     Ok(Ok(())) => Ok(()),
                     Ok(Err(error)) => Err(error.into()),
                     Err(panic) => std::panic::resume_unwind(panic.into_panic()),
@@ -348,9 +349,11 @@ impl Server {
             helpers.shutdown().await;
             // The request task ends when its last handle is dropped.
             drop((shop, self.site, self.shop));
-            if !clerk.is_finished() && tokio::time::timeout(GOODBYE, &mut clerk).await.is_err() {
+            if !committer.is_finished()
+                && tokio::time::timeout(GOODBYE, &mut committer).await.is_err()
+            {
                 debug!("some requests were still in flight");
-                clerk.abort();
+                committer.abort();
             }
             self.store.close().await?;
             outcome
@@ -410,7 +413,7 @@ async fn serve_grpc(
     let settings = Grpc::builder()
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEPALIVE));
-    let routes = Routes::new(OfficeServer::new(Office::new(Arc::clone(site))))
+    let routes = Routes::new(OfficeServer::new(AdminService::new(Arc::clone(site))))
         .add_service(MarketServer::new(Classic {
             shop: Arc::clone(&site.shop),
         }))

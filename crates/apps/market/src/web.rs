@@ -7,14 +7,14 @@ mod account;
 mod admin;
 mod books;
 mod cart;
-mod desk;
+mod dashboard;
 mod detached;
 mod email;
 mod fields;
 mod frame;
 mod goods;
 mod legal;
-mod news;
+mod notifications;
 mod order_list;
 mod orders;
 mod page_error;
@@ -89,23 +89,26 @@ fn routes() -> Router<Arc<Site>> {
         .route("/orders/{id}/cancel", post(orders::take_back))
         .route("/orders/{id}/stars", post(orders::give_stars))
         .route("/orders/{id}/pay", get(pay::go))
-        .route("/wishes", form(news::wishes, news::change))
-        .route("/news", get(news::list))
-        .route("/news/live", get(news::live))
-        .route("/desk", form(desk::show, desk::open))
-        .route("/desk/new", form(desk::blank, desk::sell))
-        .route("/desk/items/{id}", form(desk::edit, desk::change))
-        .route("/desk/items/{id}/remove", post(desk::remove))
-        .route("/desk/items/{id}/variants", post(desk::add_variant))
-        .route("/desk/order", get(desk::order::show))
-        .route("/desk/orders", form(order_list::own, desk::order::act))
+        .route(
+            "/wishes",
+            form(notifications::wishes, notifications::change),
+        )
+        .route("/news", get(notifications::list))
+        .route("/news/live", get(notifications::live))
+        .route("/desk", form(dashboard::show, dashboard::open))
+        .route("/desk/new", form(dashboard::blank, dashboard::sell))
+        .route("/desk/items/{id}", form(dashboard::edit, dashboard::change))
+        .route("/desk/items/{id}/remove", post(dashboard::remove))
+        .route("/desk/items/{id}/variants", post(dashboard::add_variant))
+        .route("/desk/order", get(dashboard::order::show))
+        .route("/desk/orders", form(order_list::own, dashboard::order::act))
         .route(
             "/desk/shipping",
-            form(desk::rates::show, desk::rates::change),
+            form(dashboard::rates::show, dashboard::rates::change),
         )
-        .route("/desk/coupons", post(desk::issue))
-        .route("/desk/coupons/end", post(desk::end_coupon))
-        .route("/desk/terms", post(desk::tell))
+        .route("/desk/coupons", post(dashboard::issue))
+        .route("/desk/coupons/end", post(dashboard::end_coupon))
+        .route("/desk/terms", post(dashboard::tell))
         .route("/books", get(books::show))
         .route("/sign-in", form(account::ask_in, account::sign_in))
         .route("/sign-up", form(account::ask_join, account::join))

@@ -12,7 +12,7 @@ use stdx::{Instant, Prng};
 
 use crate::paint::{bad, clean, person};
 use crate::records::{
-    Audience, Beat, Character, Complaint, Edit, Location, Presence, Talk, encode, key,
+    Audience, Character, Complaint, Edit, Heartbeat, Location, Presence, Talk, encode, key,
 };
 use crate::standing::Standing;
 use crate::things::Things;
@@ -33,10 +33,10 @@ mod merging;
 mod moving;
 mod order;
 mod password;
+mod planned_restart;
 mod quests;
 mod ranking;
 mod reconcile;
-mod resting;
 mod rewards;
 mod settings;
 mod talking;
@@ -54,7 +54,7 @@ use mail::Letter;
 pub use map::{Exit, Scene, Spot};
 use password::Dialog;
 pub use password::PasswordChange;
-use resting::{Errand, Rest};
+use planned_restart::{Rest, SavedPlayer};
 use rewards::Rewards;
 use trading::Offer;
 use working::Work;
@@ -207,7 +207,7 @@ pub struct Game {
     is_open: bool,
     /// State saved by the previous run; consumed by `open`.
     rest: Option<Rest>,
-    errands: BTreeMap<String, Errand>,
+    errands: BTreeMap<String, SavedPlayer>,
     /// Whether the previous run shut down cleanly.
     rested: bool,
     /// The sign-in stages of the connections that outlived the previous run.
@@ -279,7 +279,7 @@ enum Wake {
     Contest(usize),
     Folk(usize),
     Respawn(String),
-    Beat,
+    Heartbeat,
 }
 
 impl Game {
@@ -349,7 +349,7 @@ impl Game {
             self.plan_stroll(at);
         }
         self.beat();
-        self.wake_after(BEAT, Wake::Beat);
+        self.wake_after(BEAT, Wake::Heartbeat);
     }
 
     /// Takes the output accumulated since the last call.
@@ -380,7 +380,7 @@ impl Game {
                 Wake::Contest(at) => self.turn_contest(at),
                 Wake::Folk(at) => self.stroll(at),
                 Wake::Respawn(id) => self.respawn(&id),
-                Wake::Beat => {
+                Wake::Heartbeat => {
                     self.pay_claims();
                     if self.refreshes == 1 {
                         // A region has returned, and its rooms and things have had time to arrive.
@@ -390,7 +390,7 @@ impl Game {
                     if !self.regions.is_empty() {
                         self.beat();
                     }
-                    self.wake_after(BEAT, Wake::Beat);
+                    self.wake_after(BEAT, Wake::Heartbeat);
                 }
             }
         }
@@ -403,7 +403,10 @@ impl Game {
     /// Publishes a heartbeat to other regions.
     fn beat(&mut self) {
         let at_ms = self.now_ms();
-        self.keep(key("region", &self.region), Some(encode(&Beat { at_ms })));
+        self.keep(
+            key("region", &self.region),
+            Some(encode(&Heartbeat { at_ms })),
+        );
     }
 
     /// Handles a line of input.

@@ -196,7 +196,7 @@ pub(crate) enum Audience {
 
 /// A region's heartbeat.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Beat {
+pub(crate) struct Heartbeat {
     pub(crate) at_ms: u64,
 }
 

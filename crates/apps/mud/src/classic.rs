@@ -74,8 +74,8 @@ impl Service for Classic {
         };
         tokio::spawn(async move {
             let status = match table.play().await {
-                Ok(()) | Err(Trouble::Gone) => return,
-                Err(Trouble::Store(refusal)) => Status::unavailable(refusal.to_string()),
+                Ok(()) | Err(SessionEnd::Gone) => return,
+                Err(SessionEnd::Store(refusal)) => Status::unavailable(refusal.to_string()),
             };
             // Fails if the player has disconnected.
             let _gone = to.send(Err(status)).await.is_err();
@@ -86,14 +86,14 @@ impl Service for Classic {
 
 /// The reason a session ends.
 #[derive(Debug)]
-enum Trouble {
+enum SessionEnd {
     /// The player has left.
     Gone,
     /// The region's store failed.
     Store(Refusal),
 }
 
-impl From<Refusal> for Trouble {
+impl From<Refusal> for SessionEnd {
     fn from(refusal: Refusal) -> Self {
         Self::Store(refusal)
     }
@@ -124,11 +124,11 @@ fn name_of(kind: &str, id: &str) -> Bytes {
 }
 
 impl Table {
-    async fn say(&self, text: &str) -> Result<(), Trouble> {
+    async fn say(&self, text: &str) -> Result<(), SessionEnd> {
         self.send(&format!("{text}\n"), "").await
     }
 
-    async fn send(&self, text: &str, prompt: &str) -> Result<(), Trouble> {
+    async fn send(&self, text: &str, prompt: &str) -> Result<(), SessionEnd> {
         let piece = |(style, text): (Style, &str)| Piece {
             text: text.to_owned(),
             style: style.name().to_owned(),
@@ -137,19 +137,22 @@ impl Table {
             pieces: paint::spans(text).into_iter().map(piece).collect(),
             prompt: prompt.to_owned(),
         };
-        self.to.send(Ok(response)).await.map_err(|_| Trouble::Gone)
+        self.to
+            .send(Ok(response))
+            .await
+            .map_err(|_| SessionEnd::Gone)
     }
 
     /// Prompts for a line. The end of input ends the session.
-    async fn ask(&mut self, prompt: &str) -> Result<String, Trouble> {
+    async fn ask(&mut self, prompt: &str) -> Result<String, SessionEnd> {
         self.send("", prompt).await?;
         match self.lines.message().await {
             Ok(Some(request)) => Ok(paint::clean(&request.line, 200)),
-            Ok(None) | Err(_) => Err(Trouble::Gone),
+            Ok(None) | Err(_) => Err(SessionEnd::Gone),
         }
     }
 
-    async fn play(&mut self) -> Result<(), Trouble> {
+    async fn play(&mut self) -> Result<(), SessionEnd> {
         let name = loop {
             let name = self.ask("Your name: ").await?.to_lowercase();
             let plain = |letter: char| letter.is_alphanumeric() || "-_".contains(letter);
@@ -188,11 +191,11 @@ impl Table {
         }
     }
 
-    async fn run(&self, operations: Vec<Operation>) -> Result<Vec<Answer>, Trouble> {
+    async fn run(&self, operations: Vec<Operation>) -> Result<Vec<Answer>, SessionEnd> {
         Ok(self.classic.local.run(operations).await?)
     }
 
-    async fn begin(&self, name: &str) -> Result<(), Trouble> {
+    async fn begin(&self, name: &str) -> Result<(), SessionEnd> {
         let level = Level::default().name();
         let operations = vec![
             Operation::Put(name_of("level", name), Some(level.into())),
@@ -208,7 +211,7 @@ impl Table {
         self.say(&text).await
     }
 
-    async fn player(&self, name: &str) -> Result<Player, Trouble> {
+    async fn player(&self, name: &str) -> Result<Player, SessionEnd> {
         let mut operations = vec![
             Operation::Get(name_of("level", name)),
             Operation::Get(name_of("place", name)),
@@ -242,7 +245,7 @@ impl Table {
         })
     }
 
-    async fn problem(&self, level: Level) -> Result<Option<Problem>, Trouble> {
+    async fn problem(&self, level: Level) -> Result<Option<Problem>, SessionEnd> {
         let answers = self
             .run(vec![Operation::Count(name_of("problem", level.name()))])
             .await?;
@@ -252,7 +255,7 @@ impl Table {
         })
     }
 
-    async fn help(&self) -> Result<(), Trouble> {
+    async fn help(&self) -> Result<(), SessionEnd> {
         let mut text = painted(Style::Title, "What you can do");
         for (command, what) in [
             ("help", "this"),
@@ -276,7 +279,7 @@ impl Table {
         self.say(&text).await
     }
 
-    async fn stats(&self, player: &Player) -> Result<(), Trouble> {
+    async fn stats(&self, player: &Player) -> Result<(), SessionEnd> {
         let mut text = format!(
             "{}, {}, at {}\n{}, power {}",
             painted(Style::Person, &player.name),
@@ -299,7 +302,7 @@ impl Table {
         self.say(&text).await
     }
 
-    async fn map(&self, player: &Player) -> Result<(), Trouble> {
+    async fn map(&self, player: &Player) -> Result<(), SessionEnd> {
         let answers = self
             .run(vec![Operation::List(name_of("place", ""), None, 1_000)])
             .await?;
@@ -335,7 +338,7 @@ impl Table {
         self.say(&text).await
     }
 
-    async fn walk(&self, player: &Player, to: &str) -> Result<(), Trouble> {
+    async fn walk(&self, player: &Player, to: &str) -> Result<(), SessionEnd> {
         let to = to.to_lowercase();
         if !PLACES.contains(&to.as_str()) {
             return self
@@ -352,7 +355,7 @@ impl Table {
         tokio::time::sleep(self.classic.second.mul_f64(pause)).await;
     }
 
-    async fn mine(&mut self, player: &Player, times: &str) -> Result<(), Trouble> {
+    async fn mine(&mut self, player: &Player, times: &str) -> Result<(), SessionEnd> {
         let times = if times.is_empty() {
             Ok(1)
         } else {
@@ -384,7 +387,7 @@ impl Table {
         Ok(())
     }
 
-    async fn shop(&self, player: &Player) -> Result<(), Trouble> {
+    async fn shop(&self, player: &Player) -> Result<(), SessionEnd> {
         let mut text = painted(Style::Title, "Computers");
         for kind in Hardware::ALL {
             let name = format!("{:<12}", kind.name());
@@ -402,7 +405,7 @@ impl Table {
         self.say(&text).await
     }
 
-    async fn buy(&self, player: &Player, name: &str) -> Result<(), Trouble> {
+    async fn buy(&self, player: &Player, name: &str) -> Result<(), SessionEnd> {
         let Some(kind) = Hardware::parse(name) else {
             return self.say("Which computer? shop lists them: buy cpu").await;
         };
@@ -452,7 +455,7 @@ impl Table {
         }
     }
 
-    async fn inventory(&self, player: &Player) -> Result<(), Trouble> {
+    async fn inventory(&self, player: &Player) -> Result<(), SessionEnd> {
         let mut text = coins(player.coins);
         for (kind, count) in player.computers.kinds() {
             text += &format!(
@@ -466,7 +469,7 @@ impl Table {
     }
 
     /// Makes attempts until the problem is solved, everything has burned, or the player gives up.
-    async fn battle(&mut self, player: &Player) -> Result<(), Trouble> {
+    async fn battle(&mut self, player: &Player) -> Result<(), SessionEnd> {
         let Some(begun) = player.problem else {
             return self
                 .say("You are retired. There is nothing left to solve.")
@@ -499,7 +502,7 @@ impl Table {
     }
 
     /// One attempt. True if the battle is over.
-    async fn solve(&mut self, player: &Player, begun: Problem) -> Result<bool, Trouble> {
+    async fn solve(&mut self, player: &Player, begun: Problem) -> Result<bool, SessionEnd> {
         self.rest().await;
         match classic::attempt(&mut self.prng, &player.computers) {
             Attempt::Fails => {
@@ -535,7 +538,7 @@ impl Table {
         }
     }
 
-    async fn burn(&self, player: &Player, kind: Hardware) -> Result<bool, Trouble> {
+    async fn burn(&self, player: &Player, kind: Hardware) -> Result<bool, SessionEnd> {
         let mut computers = player.computers;
         let is_over = computers.burn(kind);
         let change = |kind: Hardware| {
@@ -559,7 +562,7 @@ impl Table {
         Ok(is_over)
     }
 
-    async fn advance(&self, player: &Player) -> Result<bool, Trouble> {
+    async fn advance(&self, player: &Player) -> Result<bool, SessionEnd> {
         let next = player.level.next();
         let put = Operation::Put(name_of("level", &player.name), Some(next.name().into()));
         self.run(vec![put]).await?;

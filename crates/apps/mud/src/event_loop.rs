@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout_at};
 
 use crate::accounts::Accounts;
-use crate::link::{Arrival, Call, Inbox, News, Outbox, PAUSE_NOTICE};
+use crate::link::{Arrival, Call, GameMessage, Inbox, Outbox, PAUSE_NOTICE};
 use crate::store::{CANNOT_SAVE, WorldStore};
 
 /// Capacity of the input queue. A full queue applies backpressure to the listeners.
@@ -243,13 +243,14 @@ impl EventLoop {
                     "cannot write to the world store; the game is paused, retrying: {refusal}"
                 );
                 let notice = vec![Shown::Text(PAUSED.to_owned())];
-                self.outbox.put(&News::Show(PAUSE_NOTICE, notice));
+                self.outbox.put(&GameMessage::Show(PAUSE_NOTICE, notice));
                 self.flush().await;
             }
             sleep(RETRY_DELAY).await;
         }
         if refusals >= REFUSALS_BEFORE_NOTICE {
-            self.outbox.put(&News::Show(PAUSE_NOTICE, Vec::new()));
+            self.outbox
+                .put(&GameMessage::Show(PAUSE_NOTICE, Vec::new()));
         }
         Ok(())
     }
@@ -294,10 +295,10 @@ impl EventLoop {
             if shown.last() == Some(&Shown::End) {
                 self.sources.remove(&id);
             }
-            self.outbox.put(&News::Show(id, shown));
+            self.outbox.put(&GameMessage::Show(id, shown));
         }
         if let Some(by) = output.restart {
-            self.outbox.put(&News::Restart(by));
+            self.outbox.put(&GameMessage::Restart(by));
         }
         self.flush().await;
         Ok(())

@@ -51,7 +51,7 @@ pub(crate) enum Arrival {
 /// A message from the game.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum News {
+pub(crate) enum GameMessage {
     /// The game is ready, and other regions join it at this address.
     Ready(String),
     Show(SessionId, Vec<Shown>),
@@ -59,8 +59,8 @@ pub(crate) enum News {
     Restart(SessionId),
 }
 
-/// The recipient of a pause notice: [`News::Show`] with text begins a pause, and without text ends
-/// it. Older listeners ignore an unknown connection, but would reject a new kind of message.
+/// The recipient of a pause notice: [`GameMessage::Show`] with text begins a pause, and without
+/// text ends it. Older listeners ignore an unknown connection, but would reject a new message type.
 pub(crate) const PAUSE_NOTICE: SessionId = SessionId(u64::MAX);
 
 /// The read half of the link.

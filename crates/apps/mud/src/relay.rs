@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-use crate::link::{Arrival, Call, Inbox, News, Outbox, PAUSE_NOTICE, ends};
+use crate::link::{Arrival, Call, GameMessage, Inbox, Outbox, PAUSE_NOTICE, ends};
 
 /// Capacity of the input queue. When it is full, the listeners stop reading.
 const INPUTS_MAX: usize = 1 << 14;
@@ -497,22 +497,22 @@ async fn hear(
 ) {
     let mut ready = Some(ready);
     loop {
-        match inbox.next::<News>().await {
-            Ok(Some(News::Show(PAUSE_NOTICE, notice))) => {
+        match inbox.next::<GameMessage>().await {
+            Ok(Some(GameMessage::Show(PAUSE_NOTICE, notice))) => {
                 let mut table = table.lock();
                 if notice.is_empty() {
                     table.say_to_all("The game continues.");
                 }
                 table.set_pause(notice);
             }
-            Ok(Some(News::Show(id, turn))) => table.lock().show(id, turn),
-            Ok(Some(News::Ready(address))) => {
+            Ok(Some(GameMessage::Show(id, turn))) => table.lock().show(id, turn),
+            Ok(Some(GameMessage::Ready(address))) => {
                 if let Some((relay, supervisor)) = ready.take() {
                     // They may have given up.
                     let _gone = (relay.send(()), supervisor.send(address));
                 }
             }
-            Ok(Some(News::Restart(by))) => {
+            Ok(Some(GameMessage::Restart(by))) => {
                 // If the channel is full, a restart is already pending.
                 let _known = restart.try_send(by).is_err();
             }

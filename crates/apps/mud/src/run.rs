@@ -9,7 +9,7 @@ use mud_core::Game;
 
 use crate::accounts::Accounts;
 use crate::event_loop::EventLoop;
-use crate::link::{News, ends};
+use crate::link::{GameMessage, ends};
 use crate::server::Options;
 use crate::store::WorldStore;
 use crate::supervisor::StartError;
@@ -59,7 +59,7 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         let mut geo = geo::Server::start(geo_options).await?;
 
         let store = WorldStore::new(geo.local());
-        outbox.put(&News::Ready(geo.address().to_string()));
+        outbox.put(&GameMessage::Ready(geo.address().to_string()));
         let event_loop =
             EventLoop::new(game, store, Arc::clone(&accounts), (inbox, outbox)).await?;
         let migrated = accounts.migrate(&dir, event_loop.game()).await;

@@ -59,7 +59,7 @@ const READS_ALOUD: u32 = 64;
 
 /// An event decoded from the client's bytes.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Heard {
+pub(crate) enum TelnetEvent {
     /// A line, without its terminator.
     Line(String),
     /// The columns of the window.
@@ -123,7 +123,7 @@ impl Telnet {
     }
 
     /// Decodes received bytes.
-    pub(crate) fn take(&mut self, bytes: &[u8]) -> Vec<Heard> {
+    pub(crate) fn take(&mut self, bytes: &[u8]) -> Vec<TelnetEvent> {
         let mut heard = Vec::new();
         for &byte in bytes {
             self.take_byte(byte, &mut heard);
@@ -131,7 +131,7 @@ impl Telnet {
         heard
     }
 
-    fn take_byte(&mut self, byte: u8, heard: &mut Vec<Heard>) {
+    fn take_byte(&mut self, byte: u8, heard: &mut Vec<TelnetEvent>) {
         match core::mem::take(&mut self.state) {
             State::Return if matches!(byte, b'\n' | 0) => {}
             State::Text | State::Return => self.take_text(byte, heard),
@@ -177,7 +177,7 @@ impl Telnet {
 
     /// Appends to a subnegotiation. An oversized one is discarded up to its end, or up to the end
     /// of the line in case it has none.
-    fn add_data(&mut self, byte: u8, heard: &mut Vec<Heard>) {
+    fn add_data(&mut self, byte: u8, heard: &mut Vec<TelnetEvent>) {
         if self.data.len() < DATA_MAX {
             self.data.push(byte);
         } else if matches!(byte, b'\r' | b'\n') {
@@ -200,14 +200,14 @@ impl Telnet {
         }
     }
 
-    fn take_text(&mut self, byte: u8, heard: &mut Vec<Heard>) {
+    fn take_text(&mut self, byte: u8, heard: &mut Vec<TelnetEvent>) {
         match byte {
             IAC => self.state = State::Command,
             b'\r' | b'\n' => {
                 if byte == b'\r' {
                     self.state = State::Return;
                 }
-                heard.push(Heard::Line(text_of(&core::mem::take(&mut self.line))));
+                heard.push(TelnetEvent::Line(text_of(&core::mem::take(&mut self.line))));
             }
             // Character-mode clients leave backspace handling to the server.
             8 | 127 => while self.line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
@@ -216,7 +216,7 @@ impl Telnet {
     }
 
     /// Replies to an offer or a request but never to a reply, which prevents negotiation loops.
-    fn negotiate(&mut self, verb: u8, option: u8, heard: &mut Vec<Heard>) {
+    fn negotiate(&mut self, verb: u8, option: u8, heard: &mut Vec<TelnetEvent>) {
         let wants = matches!(verb, DO | WILL);
         let is_ours = matches!(verb, DO | DONT);
         let (known, can) = if is_ours {
@@ -240,14 +240,14 @@ impl Telnet {
         }
         match (is_ours, option, wants) {
             (false, TERMINAL_TYPE, true) if self.types.is_empty() => self.ask_type(),
-            (false, TERMINAL_TYPE, false) => heard.push(Heard::Known),
+            (false, TERMINAL_TYPE, false) => heard.push(TelnetEvent::Known),
             (true, CHARSET, true) => {
                 self.replies.extend([IAC, SB, CHARSET, 1]);
                 self.replies.extend(b";UTF-8");
                 self.replies.extend([IAC, SE]);
             }
             (true, EOR, _) => self.has_records = wants,
-            (true, ..) => heard.push(Heard::Option(option, wants)),
+            (true, ..) => heard.push(TelnetEvent::Option(option, wants)),
             _ => {}
         }
     }
@@ -256,11 +256,13 @@ impl Telnet {
         self.replies.extend([IAC, SB, TERMINAL_TYPE, 1, IAC, SE]);
     }
 
-    fn take_data(&mut self, heard: &mut Vec<Heard>) {
+    fn take_data(&mut self, heard: &mut Vec<TelnetEvent>) {
         let data = core::mem::take(&mut self.data);
         match data[..] {
             _ if data.len() == DATA_MAX => {}
-            [WINDOW, high, low, ..] => heard.push(Heard::Width(u16::from_be_bytes([high, low]))),
+            [WINDOW, high, low, ..] => {
+                heard.push(TelnetEvent::Width(u16::from_be_bytes([high, low])));
+            }
             [TERMINAL_TYPE, 0, ref name @ ..] => {
                 let is_last = self.types.last().is_some_and(|last| last == name);
                 let text = String::from_utf8_lossy(name);
@@ -268,10 +270,10 @@ impl Telnet {
                     .strip_prefix("MTTS ")
                     .and_then(|bits| bits.trim().parse::<u32>().ok());
                 if bits.is_some_and(|bits| bits & READS_ALOUD != 0) {
-                    heard.push(Heard::Reader);
+                    heard.push(TelnetEvent::Reader);
                 }
                 if is_last || bits.is_some() || self.types.len() >= TYPES_MAX {
-                    heard.push(Heard::Known);
+                    heard.push(TelnetEvent::Known);
                 } else {
                     self.types.push(name.to_vec());
                     self.ask_type();
@@ -280,7 +282,7 @@ impl Telnet {
             [GMCP, ref rest @ ..] => {
                 let text = String::from_utf8_lossy(rest);
                 let (package, data) = text.split_once(' ').unwrap_or((&text, ""));
-                heard.push(Heard::Data(package.to_owned(), data.to_owned()));
+                heard.push(TelnetEvent::Data(package.to_owned(), data.to_owned()));
             }
             // The client offers charsets: accept UTF-8 if it is among them.
             [CHARSET, 1, ref rest @ ..] => {
@@ -340,9 +342,9 @@ fn text_of(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn lines(heard: Vec<Heard>) -> Vec<String> {
+    fn lines(heard: Vec<TelnetEvent>) -> Vec<String> {
         let line = |heard| match heard {
-            Heard::Line(line) => Some(line),
+            TelnetEvent::Line(line) => Some(line),
             _ => None,
         };
         heard.into_iter().filter_map(line).collect()
@@ -446,12 +448,12 @@ mod tests {
         assert_eq!(answer(&mut telnet, "XTERM"), []);
         assert_eq!(
             answer(&mut telnet, "MTTS 77"),
-            [Heard::Reader, Heard::Known]
+            [TelnetEvent::Reader, TelnetEvent::Known]
         );
         let size = telnet.take(&[IAC, SB, WINDOW, 0, 132, 0, 50, IAC, SE]);
-        assert_eq!(size, [Heard::Width(132)]);
+        assert_eq!(size, [TelnetEvent::Width(132)]);
         let hello = data(GMCP, b"Core.Hello {\"client\":\"x\"}");
-        let expected = Heard::Data("Core.Hello".to_owned(), "{\"client\":\"x\"}".to_owned());
+        let expected = TelnetEvent::Data("Core.Hello".to_owned(), "{\"client\":\"x\"}".to_owned());
         assert_eq!(telnet.take(&hello), [expected]);
     }
 

@@ -19,7 +19,7 @@ use crate::ansi::Look;
 use crate::link::Arrival;
 use crate::relay::{Input, RelayHandle};
 use crate::server::stopped;
-use crate::telnet::{self, COMPRESS, ECHO, GMCP, Heard, STATUS, Telnet};
+use crate::telnet::{self, COMPRESS, ECHO, GMCP, STATUS, Telnet, TelnetEvent};
 
 /// The limit on concurrent connections.
 const CONNECTIONS_MAX: u32 = 10_000;
@@ -209,7 +209,7 @@ impl Terminal {
             let count = count?;
             let mut is_known = count == 0;
             for heard in self.telnet.take(&bytes[..count]) {
-                is_known |= heard == Heard::Known;
+                is_known |= heard == TelnetEvent::Known;
                 lines.extend(self.mind(heard));
             }
             self.flush().await?;
@@ -229,12 +229,12 @@ impl Terminal {
     }
 
     /// Handles a client event. Returns the line for the game, if it is one.
-    fn mind(&mut self, heard: Heard) -> Option<String> {
+    fn mind(&mut self, heard: TelnetEvent) -> Option<String> {
         match heard {
-            Heard::Line(line) => return Some(line),
-            Heard::Width(columns) => self.look.set_width(columns),
-            Heard::Reader => self.read_aloud(true),
-            Heard::Option(COMPRESS, true) if self.compressor.is_none() => {
+            TelnetEvent::Line(line) => return Some(line),
+            TelnetEvent::Width(columns) => self.look.set_width(columns),
+            TelnetEvent::Reader => self.read_aloud(true),
+            TelnetEvent::Option(COMPRESS, true) if self.compressor.is_none() => {
                 // Output before this marker is plain, and output after it compressed.
                 self.out.append(&mut self.telnet.replies);
                 self.out.extend(telnet::data(COMPRESS, b""));
@@ -244,7 +244,7 @@ impl Terminal {
                     is_full: true,
                 });
             }
-            Heard::Option(STATUS, true) => {
+            TelnetEvent::Option(STATUS, true) => {
                 let facts = [
                     ("NAME", self.facts.name.clone()),
                     ("PLAYERS", self.relay.playing().to_string()),
@@ -265,16 +265,16 @@ impl Terminal {
                 }
                 self.send(&telnet::data(STATUS, &bytes));
             }
-            Heard::Option(GMCP, on) if on != self.has_data => {
+            TelnetEvent::Option(GMCP, on) if on != self.has_data => {
                 self.has_data = on;
                 self.send_scene();
                 self.send_vitals();
             }
-            Heard::Option(ECHO, on) => self.hides = on,
-            Heard::Data(package, data) if package == "Core.Ping" => {
+            TelnetEvent::Option(ECHO, on) => self.hides = on,
+            TelnetEvent::Data(package, data) if package == "Core.Ping" => {
                 self.send_data("Core.Ping", &data);
             }
-            Heard::Option(..) | Heard::Data(..) | Heard::Known => {}
+            TelnetEvent::Option(..) | TelnetEvent::Data(..) | TelnetEvent::Known => {}
         }
         None
     }

@@ -20,9 +20,9 @@
 //! ```
 
 mod address;
+mod admission;
 mod certificates;
 mod compat;
-mod entrance;
 mod error;
 pub mod grpc;
 mod handshakes;
@@ -38,11 +38,11 @@ mod tls;
 mod x509;
 
 pub use address::{Reach, allowed, host_of, is_here, resolve};
+pub use admission::{Arrivals, Entrance, HTTP_REFUSAL};
 pub use certificates::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, TlsError, check_issued};
 #[doc(hidden)]
 #[expect(deprecated, reason = "the old path must keep working")]
 pub use compat::Door;
-pub use entrance::{Arrivals, Entrance, HTTP_REFUSAL};
 pub use error::Error;
 pub use handshakes::{Handshake, Handshakes};
 pub use identity::{Identity, name_in};

@@ -121,12 +121,12 @@ pub struct Connection {
 pub struct Listener {
     inner: TcpListener,
     local: SocketAddr,
-    trouble: Option<Trouble>,
+    trouble: Option<AcceptFailures>,
 }
 
 /// A period in which `accept` keeps failing.
 #[derive(Debug)]
-struct Trouble {
+struct AcceptFailures {
     since: Instant,
     pause: Pin<Box<Sleep>>,
 }
@@ -154,7 +154,7 @@ impl Listener {
             match ready!(self.inner.poll_accept(context)) {
                 Ok((stream, _)) if is_reserved(&stream) => self.hold_on(&Errno::MFILE.into()),
                 Ok((stream, peer)) => {
-                    if let Some(Trouble { since, .. }) = self.trouble.take() {
+                    if let Some(AcceptFailures { since, .. }) = self.trouble.take() {
                         let lasted = since.elapsed();
                         tracing::info!(
                             "{} accepts connections again, after {lasted:?}",
@@ -183,7 +183,7 @@ impl Listener {
                 self.local
             );
         }
-        self.trouble = Some(Trouble {
+        self.trouble = Some(AcceptFailures {
             since: since.unwrap_or_else(Instant::now),
             pause: Box::pin(sleep(PAUSE)),
         });

@@ -10,8 +10,8 @@ mod opening;
 mod parquet;
 mod plan;
 mod records;
+mod small_files;
 mod source;
-mod together;
 
 use io_formats::{compression as packing, encoding};
 
@@ -23,13 +23,13 @@ pub(crate) use packing::unpack;
 pub use plan::{Found, absolute_input, find_inputs, len_now};
 pub(crate) use plan::{cut_text, plan, plan_in_waves};
 pub(crate) use records::start as record_start;
-pub use source::open_range;
-pub(crate) use source::parquet_columns;
-pub(crate) use together::position_of;
-pub use together::{
+pub(crate) use small_files::position_of;
+pub use small_files::{
     Contents, Place, find_record, group_splits, input_digest, read_columns_like, read_contents,
     read_contents_like,
 };
+pub use source::open_range;
+pub(crate) use source::parquet_columns;
 
 #[cfg(feature = "parquet")]
 pub(crate) use parquet::{

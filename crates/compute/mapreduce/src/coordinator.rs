@@ -6,7 +6,7 @@
 //! stand by.
 
 mod driver;
-mod ending;
+mod finalize;
 pub(crate) mod history;
 mod http;
 mod leader;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use mapreduce_core::{AttemptId, Event, How, Purpose, TaskId, WorkerId};
 
-use crate::coordinator::history::{self, Entry, What};
+use crate::coordinator::history::{self, Entry, EntryContent};
 use crate::error::{Context as _, Error};
 
 mod axis;
@@ -41,7 +41,7 @@ fn bars(entries: &[Entry], end: u64) -> Vec<Bar> {
     let mut open: BTreeMap<AttemptId, usize> = BTreeMap::new();
     for entry in entries {
         match &entry.what {
-            What::Event(Event::Started {
+            EntryContent::Event(Event::Started {
                 attempt,
                 task,
                 worker,
@@ -60,13 +60,13 @@ fn bars(entries: &[Entry], end: u64) -> Vec<Bar> {
                     how: None,
                 });
             }
-            What::Event(Event::Reported { attempt }) => {
+            EntryContent::Event(Event::Reported { attempt }) => {
                 if let Some(bar) = open.get(attempt).and_then(|at| bars.get_mut(*at)) {
                     bar.end = entry.at;
                     bar.reported = true;
                 }
             }
-            What::Event(Event::Done { attempt, how, .. }) => {
+            EntryContent::Event(Event::Done { attempt, how, .. }) => {
                 if let Some(bar) = open.get(attempt).and_then(|at| bars.get_mut(*at))
                     && bar.how.is_none()
                 {
@@ -138,7 +138,7 @@ mod tests {
         ];
         let entries = events.map(|(at, event)| Entry {
             at,
-            what: What::Event(event),
+            what: EntryContent::Event(event),
         });
         let bars = bars(&entries, 60);
         let times: Vec<_> = bars.iter().map(|bar| (bar.start, bar.end)).collect();

@@ -22,13 +22,13 @@ pub enum Waiting {
 /// Has at most one waiter.
 pub(crate) struct Rendezvous<T> {
     is_open: AtomicBool,
-    meeting: Mutex<Option<Meeting<T>>>,
+    state: Mutex<Option<State<T>>>,
     arrived: Condvar,
 }
 
-struct Meeting<T> {
+struct State<T> {
     name: Box<[u8]>,
-    brought: Option<T>,
+    delivered: Option<T>,
 }
 
 impl<T> Rendezvous<T> {
@@ -40,34 +40,30 @@ impl<T> Rendezvous<T> {
 
     /// Waits for the named barrier while `wait` returns true. No other thread may be waiting.
     pub(crate) fn wait_for(&self, name: &[u8], wait: &mut dyn FnMut(Waiting) -> bool) -> Option<T> {
-        *self.meeting.lock() = Some(Meeting {
+        *self.state.lock() = Some(State {
             name: name.into(),
-            brought: None,
+            delivered: None,
         });
         self.is_open.store(true, Ordering::Release);
         let mut goes_on = wait(Waiting::Ready);
-        let mut meeting = self.meeting.lock();
-        while goes_on && meeting.as_ref().is_some_and(|it| it.brought.is_none()) {
-            if self
-                .arrived
-                .wait_for(&mut meeting, CHECK_PERIOD)
-                .timed_out()
-            {
+        let mut state = self.state.lock();
+        while goes_on && state.as_ref().is_some_and(|it| it.delivered.is_none()) {
+            if self.arrived.wait_for(&mut state, CHECK_PERIOD).timed_out() {
                 goes_on = wait(Waiting::Still);
             }
         }
         self.is_open.store(false, Ordering::Release);
-        meeting.take()?.brought
+        state.take()?.delivered
     }
 
     /// Supplies the value if a thread is waiting for this barrier.
     pub(crate) fn arrive(&self, name: &[u8], bring: impl FnOnce() -> T) {
-        let mut meeting = self.meeting.lock();
-        if let Some(meeting) = &mut *meeting
-            && *meeting.name == *name
-            && meeting.brought.is_none()
+        let mut state = self.state.lock();
+        if let Some(state) = &mut *state
+            && *state.name == *name
+            && state.delivered.is_none()
         {
-            meeting.brought = Some(bring());
+            state.delivered = Some(bring());
             self.arrived.notify_one();
         }
     }
@@ -77,7 +73,7 @@ impl<T> Default for Rendezvous<T> {
     fn default() -> Self {
         Self {
             is_open: AtomicBool::new(false),
-            meeting: Mutex::new(None),
+            state: Mutex::new(None),
             arrived: Condvar::new(),
         }
     }

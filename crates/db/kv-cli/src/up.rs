@@ -30,7 +30,7 @@ mod plan;
 
 use child::{Child, End, Event};
 use greeting::greeting;
-use leader::{Led, lead_from_first};
+use leader::{ClusterLeader, lead_from_first};
 use plan::Plan;
 pub(crate) use plan::SHAPE_FILE;
 
@@ -194,9 +194,9 @@ impl Cluster {
         }
     }
 
-    fn announce(&self, plan: &Plan, led: Option<Led>) {
+    fn announce(&self, plan: &Plan, led: Option<ClusterLeader>) {
         let who = match (led, self.ready.last()) {
-            (Some(Led { leader, cluster }), _) => {
+            (Some(ClusterLeader { leader, cluster }), _) => {
                 format!(": node {leader} leads cluster {cluster}")
             }
             // The node that became ready last has the most recent view of the leader.

@@ -12,11 +12,11 @@
 
 mod dispatch;
 mod expiry;
+mod merged;
 mod once;
 mod restore;
 mod shards;
 mod transaction;
-mod united;
 
 use std::sync::Arc;
 

@@ -17,7 +17,7 @@ pub(super) struct ClassicService {
 
 /// A parsed request.
 #[derive(Debug, Eq, PartialEq)]
-enum Asked {
+enum ParsedRequest {
     Set { key: Bytes, value: Bytes },
     Get { key: Bytes },
 }
@@ -36,7 +36,7 @@ impl pb::classic_server::Classic for ClassicService {
             return Ok(Response::new(self.reply(None)));
         }
         let data = match asked {
-            Asked::Set { key, value } => {
+            ParsedRequest::Set { key, value } => {
                 let put = kv::PutRequest {
                     key,
                     value,
@@ -45,7 +45,7 @@ impl pb::classic_server::Classic for ClassicService {
                 let put = Request::from_parts(metadata, extensions, put);
                 self.kv.put(put).await.map(|_| "SUCCESS".to_owned())
             }
-            Asked::Get { key } => {
+            ParsedRequest::Get { key } => {
                 self.kv.handle.database().trace_read(&key);
                 let get = kv::GetRequest {
                     key,
@@ -78,17 +78,17 @@ impl ClassicService {
     }
 }
 
-fn parse(request: &str) -> Option<Asked> {
+fn parse(request: &str) -> Option<ParsedRequest> {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     match request.split_once(' ')? {
         ("SET", rest) => {
             let (key, value) = rest.split_once(' ')?;
-            Some(Asked::Set {
+            Some(ParsedRequest::Set {
                 key: bytes(key),
                 value: bytes(value),
             })
         }
-        ("GET", key) if !key.contains(' ') => Some(Asked::Get { key: bytes(key) }),
+        ("GET", key) if !key.contains(' ') => Some(ParsedRequest::Get { key: bytes(key) }),
         _ => None,
     }
 }
@@ -100,14 +100,14 @@ mod tests {
     #[test]
     fn requests_are_words_and_a_value_is_all_the_rest() {
         let set = |key: &'static str, value: &'static str| {
-            Some(Asked::Set {
+            Some(ParsedRequest::Set {
                 key: key.into(),
                 value: value.into(),
             })
         };
         assert_eq!(parse("SET name1 Jaggu"), set("name1", "Jaggu"));
         assert_eq!(parse("SET a two words "), set("a", "two words "));
-        assert_eq!(parse("GET a"), Some(Asked::Get { key: "a".into() }));
+        assert_eq!(parse("GET a"), Some(ParsedRequest::Get { key: "a".into() }));
         for wrong in ["", "GET", "SET a", "GET a b", "set a b", "DEL a"] {
             assert_eq!(parse(wrong), None, "{wrong}");
         }

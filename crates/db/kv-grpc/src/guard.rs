@@ -21,7 +21,7 @@ use tonic::codegen::{Service, http};
 use tonic::{Code, Status};
 use tower_layer::Layer;
 
-use super::held::Counted;
+use super::message_quota::Counted;
 use super::status::rejected;
 
 /// The call by which a service checks its callers. A node certificate needs no further

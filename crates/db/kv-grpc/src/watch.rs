@@ -28,7 +28,7 @@ type Answers = mpsc::Sender<Result<pb::WatchResponse, Status>>;
 
 /// A call of `Watch` that was accepted.
 #[derive(Debug)]
-pub(super) struct Begun {
+pub(super) struct AcceptedWatch {
     changes: Changes,
     prefix: Bytes,
 }
@@ -47,7 +47,10 @@ enum Changes {
 
 /// Validates a request and starts the watch. Writes acknowledged earlier count as history, not as
 /// new changes.
-pub(super) async fn begin(service: &KvService, request: pb::WatchRequest) -> Result<Begun, Status> {
+pub(super) async fn begin(
+    service: &KvService,
+    request: pb::WatchRequest,
+) -> Result<AcceptedWatch, Status> {
     let prefix = request.prefix.clone();
     if prefix.len() > KEY_BYTES_MAX {
         return Err(Status::invalid_argument(format!(
@@ -81,7 +84,7 @@ pub(super) async fn begin(service: &KvService, request: pb::WatchRequest) -> Res
         })
     };
     let changes = changes.map_err(|error| refused(&error, handle))?;
-    Ok(Begun { changes, prefix })
+    Ok(AcceptedWatch { changes, prefix })
 }
 
 /// Identifies this cluster's history by the random ids of its members' data directories. The cluster
@@ -195,7 +198,7 @@ fn sharded() -> Status {
     failed(Code::Unavailable, text, "SHARDED")
 }
 
-impl Begun {
+impl AcceptedWatch {
     /// Runs until the client disconnects, the history is compacted, the node has no leader, or
     /// the frontend shuts down.
     pub(super) async fn serve(

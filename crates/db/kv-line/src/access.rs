@@ -10,14 +10,14 @@ use kv_node::accounts::{Busy, Forbidden};
 use kv_node::node::{ExecuteError, Handle, ReadError};
 use thiserror::Error;
 
-use super::request::Nonsense;
+use super::request::ParseError;
 use super::values;
 
 /// Why a request failed, or has an unknown outcome.
 #[derive(Debug, Error)]
 pub(super) enum Failure {
     #[error(transparent)]
-    Nonsense(#[from] Nonsense),
+    ParseError(#[from] ParseError),
     #[error(transparent)]
     Execute(#[from] ExecuteError),
     #[error(transparent)]

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use super::access::{self, Failure, written};
 use super::lines::{Line, Lines};
 use super::outlet::{Outlet, stopped};
-use super::request::{Nonsense, Request, parse};
+use super::request::{ParseError, Request, parse};
 use super::{limits, values};
 
 /// Why a connection ended.
@@ -54,7 +54,7 @@ impl Pending {
     fn key_to_read(&self) -> Option<&[u8]> {
         match &self.what {
             What::Get(key) => Some(key),
-            What::Write | What::Nonsense(_) | What::Refused(_) => None,
+            What::Write | What::ParseError(_) | What::Refused(_) => None,
         }
     }
 }
@@ -65,7 +65,7 @@ enum What {
     /// It has a command in the batch only if the batch has writes.
     Get(Bytes),
     /// An invalid line, whose error keeps its position among the replies.
-    Nonsense(Nonsense),
+    ParseError(ParseError),
     /// A refused request, whose error keeps its position among the replies.
     Refused(Failure),
 }
@@ -148,7 +148,7 @@ impl Connection {
         if matches!(end, End::HungUp) && self.lines.has_rest() {
             // An unterminated line may hold a truncated value.
             self.count += 1;
-            self.wait(What::Nonsense(Nonsense::Unfinished));
+            self.wait(What::ParseError(ParseError::Unfinished));
         }
         self.execute().await;
         self.outlet.finish().await;
@@ -168,7 +168,7 @@ impl Connection {
                 self.wait(What::Refused(Failure::NotSignedIn));
                 return true;
             }
-            Line::TooLong => Err(Nonsense::TooLong),
+            Line::TooLong => Err(ParseError::TooLong),
         };
         if let Ok((request, _)) = &request
             && let Err(why) = self.check(request).await
@@ -206,8 +206,8 @@ impl Connection {
                 }
             }
             Err(nonsense) => {
-                self.wait(What::Nonsense(nonsense));
-                return nonsense != Nonsense::Http;
+                self.wait(What::ParseError(nonsense));
+                return nonsense != ParseError::Http;
             }
         }
         true
@@ -347,7 +347,7 @@ impl Connection {
         };
         for Pending { line, what } in pending {
             let done = match (what, failure) {
-                (What::Nonsense(nonsense), _) => Err(nonsense.into()),
+                (What::ParseError(nonsense), _) => Err(nonsense.into()),
                 (What::Refused(why), _) => Err(why),
                 (What::Write, Some(error)) => Err(error.into()),
                 (What::Write, None) => written(replies.next()),

@@ -27,7 +27,7 @@ pub(super) enum Request<'a> {
 /// Why a line is invalid. The messages contain no colon, which is how clients tell them from
 /// values.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-pub(super) enum Nonsense {
+pub(super) enum ParseError {
     #[error("it is empty")]
     Empty,
     #[error("unknown request; use Put, Get, Delete or Update, followed by a colon")]
@@ -57,7 +57,7 @@ pub(super) enum Nonsense {
 }
 
 /// Parses a line without its newline. Request names are case-insensitive.
-pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, Nonsense> {
+pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, ParseError> {
     let mut fields = line.split(|&byte| byte == b':');
     let word = fields.next().unwrap_or_default();
     let is = |request: &str| word.eq_ignore_ascii_case(request.as_bytes());
@@ -66,30 +66,30 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, Nonsense> {
         let mut fields = line.splitn(3, |&byte| byte == b':').skip(1);
         return match (fields.next(), fields.next()) {
             (Some(name), Some(password)) => Ok(Request::Auth { name, password }),
-            _ => Err(Nonsense::Auth),
+            _ => Err(ParseError::Auth),
         };
     }
     let arguments: [Option<&[u8]>; 4] = core::array::from_fn(|_| fields.next());
     let (key, request) = match arguments {
         [Some(key), Some(value), None, _] if is("put") => (key, Request::Put { key, value }),
-        _ if is("put") => return Err(Nonsense::Put),
+        _ if is("put") => return Err(ParseError::Put),
         [Some(key), None, ..] if is("get") => (key, Request::Get { key }),
-        _ if is("get") => return Err(Nonsense::Get),
+        _ if is("get") => return Err(ParseError::Get),
         [Some(key), None, ..] if is("delete") => (key, Request::Delete { key }),
-        _ if is("delete") => return Err(Nonsense::Delete),
+        _ if is("delete") => return Err(ParseError::Delete),
         [Some(key), Some(old), Some(new), None] if is("update") => {
             (key, Request::Update { key, old, new })
         }
-        _ if is("update") => return Err(Nonsense::Update),
-        _ if line.is_empty() => return Err(Nonsense::Empty),
+        _ if is("update") => return Err(ParseError::Update),
+        _ if line.is_empty() => return Err(ParseError::Empty),
         // A request line may have been too long to be parsed.
-        _ if is_http(line) || is("host") => return Err(Nonsense::Http),
-        _ => return Err(Nonsense::Unknown),
+        _ if is_http(line) || is("host") => return Err(ParseError::Http),
+        _ => return Err(ParseError::Unknown),
     };
     match key.len() {
-        0 => Err(Nonsense::NoKey),
+        0 => Err(ParseError::NoKey),
         1..=KEY_BYTES_MAX => Ok(request),
-        _ => Err(Nonsense::LongKey),
+        _ => Err(ParseError::LongKey),
     }
 }
 
@@ -131,23 +131,23 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_named() {
         for (line, nonsense) in [
-            ("", Nonsense::Empty),
-            (":", Nonsense::Unknown),
-            ("Put", Nonsense::Put),
-            ("Put:", Nonsense::Put),
-            ("Put:k", Nonsense::Put),
-            ("Put:k:a:b", Nonsense::Put),
-            ("Put::v", Nonsense::NoKey),
-            ("Get", Nonsense::Get),
-            ("Get:", Nonsense::NoKey),
-            ("Get:k:", Nonsense::Get),
-            ("Delete:k:v", Nonsense::Delete),
-            ("Update:k:old", Nonsense::Update),
-            ("Update:k:old:new:", Nonsense::Update),
-            (" Get:k", Nonsense::Unknown),
-            ("put,k,v", Nonsense::Unknown),
-            ("Host: 127.0.0.1", Nonsense::Http),
-            ("POST /Put:k:v HTTP/1.1", Nonsense::Http),
+            ("", ParseError::Empty),
+            (":", ParseError::Unknown),
+            ("Put", ParseError::Put),
+            ("Put:", ParseError::Put),
+            ("Put:k", ParseError::Put),
+            ("Put:k:a:b", ParseError::Put),
+            ("Put::v", ParseError::NoKey),
+            ("Get", ParseError::Get),
+            ("Get:", ParseError::NoKey),
+            ("Get:k:", ParseError::Get),
+            ("Delete:k:v", ParseError::Delete),
+            ("Update:k:old", ParseError::Update),
+            ("Update:k:old:new:", ParseError::Update),
+            (" Get:k", ParseError::Unknown),
+            ("put,k,v", ParseError::Unknown),
+            ("Host: 127.0.0.1", ParseError::Http),
+            ("POST /Put:k:v HTTP/1.1", ParseError::Http),
         ] {
             assert_eq!(parse(line.as_bytes()), Err(nonsense), "{line:?}");
             assert!(!nonsense.to_string().contains(':'), "{nonsense}");
@@ -155,6 +155,6 @@ mod tests {
         let long = "x".repeat(KEY_BYTES_MAX);
         assert!(parse(format!("Get:{long}").as_bytes()).is_ok());
         let line = format!("Get:{long}x");
-        assert_eq!(parse(line.as_bytes()), Err(Nonsense::LongKey));
+        assert_eq!(parse(line.as_bytes()), Err(ParseError::LongKey));
     }
 }

@@ -10,7 +10,7 @@
 //! | [`change`] | configuration changes by administrators |
 //! | [`router`], [`parts`] | route requests; run cross-shard transactions |
 //! | [`batching`], [`cleanup`], [`queues`] | share transactions between clients; delete their decision records |
-//! | [`tend`] | each leader's loop: migrations and abandoned transactions |
+//! | [`maintenance`] | each leader's loop: migrations and abandoned transactions |
 //! | [`migration`], [`migration_source`], [`progress`], [`throttle`] | slot migration, its progress and throttle |
 //! | [`members`], [`rules`], [`leaders`] | a group's replicas, lease policy, zones and leader |
 //! | [`requests`], [`load`] | request counts per slot, and balancing by load |
@@ -32,6 +32,7 @@ pub mod follow;
 mod health;
 mod leaders;
 mod load;
+pub(crate) mod maintenance;
 mod members;
 mod migration;
 mod migration_source;
@@ -44,7 +45,6 @@ mod router;
 mod rules;
 pub(crate) mod state;
 pub(crate) mod supply;
-pub(crate) mod tend;
 mod throttle;
 pub mod topology;
 

@@ -38,7 +38,7 @@ pub use fuzz::{fuzz_frames, fuzz_frames_samples};
 pub(crate) use inbound::{Inbound, PeerQueue, serve_inbound};
 pub(crate) use join::{Joined, declare_home, join, promote, replace};
 pub(crate) use outbox::Outbox;
-pub(crate) use peers::{Asked, Owner, Parts, Transport, WeakTransport};
+pub(crate) use peers::{Owner, Parts, PeerRequest, Transport, WeakTransport};
 
 pub(crate) use stores::Stores;
 

@@ -31,7 +31,7 @@ pub(crate) struct DiskHealth {
 
 /// What a node with an unfit disk does at an election timeout.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Manners {
+enum ElectionPolicy {
     Wait,
     Understate,
     Campaign,
@@ -43,14 +43,14 @@ impl DiskHealth {
         self.chances = 0;
     }
 
-    const fn manners(self) -> Manners {
+    const fn election_policy(self) -> ElectionPolicy {
         if !self.unfit {
-            return Manners::Campaign;
+            return ElectionPolicy::Campaign;
         }
         match self.chances % 3 {
-            1 => Manners::Wait,
-            2 => Manners::Understate,
-            _ => Manners::Campaign,
+            1 => ElectionPolicy::Wait,
+            2 => ElectionPolicy::Understate,
+            _ => ElectionPolicy::Campaign,
         }
     }
 }
@@ -88,13 +88,13 @@ impl Raft {
     /// Called at an election timeout. Returns whether this node skips the election.
     pub(crate) const fn lets_others_campaign(&mut self) -> bool {
         self.disk.chances = self.disk.chances.wrapping_add(1);
-        matches!(self.disk.manners(), Manners::Wait)
+        matches!(self.disk.election_policy(), ElectionPolicy::Wait)
     }
 
     /// The last index and term that this node reports in pre-vote requests.
     pub(crate) fn stated_end(&self) -> (LogIndex, Term) {
         let (index, term) = (self.log.last_index(), self.log.last_term());
-        if self.disk.manners() == Manners::Understate {
+        if self.disk.election_policy() == ElectionPolicy::Understate {
             (index.previous(), term)
         } else {
             (index, term)

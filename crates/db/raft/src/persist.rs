@@ -356,12 +356,12 @@ impl Refusal {
 }
 
 /// A message that may be sent only after a certain write has completed.
-pub(crate) trait Promising: Into<Message> {}
+pub(crate) trait DeferredMessage: Into<Message> {}
 
-impl Promising for RequestVote {}
-impl Promising for RequestVoteReply {}
-impl Promising for AppendEntriesReply {}
-impl Promising for InstallSnapshotReply {}
+impl DeferredMessage for RequestVote {}
+impl DeferredMessage for RequestVoteReply {}
+impl DeferredMessage for AppendEntriesReply {}
+impl DeferredMessage for InstallSnapshotReply {}
 
 /// Outgoing messages, including acknowledgements that wait for the disk.
 #[derive(Clone, Debug, Default)]
@@ -383,7 +383,7 @@ impl Outbox {
         persister: &Persister,
         after: WriteNumber,
         to: NodeId,
-        message: impl Promising,
+        message: impl DeferredMessage,
     ) {
         let message = message.into();
         if persister.is_done(after) {

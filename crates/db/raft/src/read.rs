@@ -46,12 +46,12 @@ pub(crate) struct LeaderReads {
     /// Reads that wait for the next round.
     forming: Vec<Reader>,
     /// Rounds that wait for a quorum, with their reads, oldest first.
-    asked: VecDeque<Asked>,
+    asked: VecDeque<PendingRound>,
     asked_count: usize,
 }
 
 #[derive(Clone, Debug)]
-struct Asked {
+struct PendingRound {
     round: Round,
     index: LogIndex,
     readers: Vec<Reader>,
@@ -367,7 +367,7 @@ impl Leader {
         let readers = mem::take(&mut self.reads.forming);
         let round = self.rounds.start_next(now);
         self.reads.asked_count += readers.len();
-        self.reads.asked.push_back(Asked {
+        self.reads.asked.push_back(PendingRound {
             round,
             index: commit,
             readers,

@@ -18,10 +18,10 @@
 //! same result on every node. A configuration is stored by compare-and-set against its predecessor,
 //! so the second of two concurrent changes must retry.
 
-mod across;
 mod balance;
 mod codec;
 mod configuration;
+mod cross_shard;
 mod error;
 mod flow;
 mod join;
@@ -37,11 +37,11 @@ mod relief;
 mod router;
 mod sizing;
 
-pub use across::{
+pub use configuration::{CONTROLLER, Configuration, Ending, Group, Handover};
+pub use cross_shard::{
     Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, postpone_keys, release_keys,
     release_part, reserve_keys, run_across,
 };
-pub use configuration::{CONTROLLER, Configuration, Ending, Group, Handover};
 pub use error::ChangeError;
 pub use known::Known;
 pub use lead::{Configurer, Leader, configure, lead};

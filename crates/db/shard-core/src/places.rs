@@ -16,7 +16,7 @@ pub type Homes = BTreeMap<NodeId, String>;
 
 /// The objective of a placement.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Aim<'a> {
+enum Objective<'a> {
     /// Use zones and nodes evenly.
     Even,
     /// The same, but only these nodes may get new replicas.
@@ -25,7 +25,7 @@ enum Aim<'a> {
     Still,
 }
 
-impl Aim<'_> {
+impl Objective<'_> {
     /// The costs of two replicas in one zone, of two on one node, and of moving one.
     fn costs(self) -> [Cost; 3] {
         let [most, less, least] = RANKS;
@@ -47,9 +47,9 @@ fn choose(
     demands: &BTreeMap<GroupId, Demand>,
     (nodes, unfit): (&[NodeId], &BTreeSet<NodeId>),
     homes: &Homes,
-    aim: Aim<'_>,
+    objective: Objective<'_>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
-    let [in_zone, on_node, moves] = aim.costs();
+    let [in_zone, on_node, moves] = objective.costs();
     let free = Cost::default();
     let many = i64::try_from(demands.len()).unwrap_or(i64::MAX);
     let mut flow = Flow::default();
@@ -70,7 +70,7 @@ fn choose(
         let mut zones = BTreeMap::new();
         for (node, place) in nodes.iter().zip(&places) {
             let is_new = !demand.nodes.contains(node);
-            if is_new && matches!(aim, Aim::Fill(empty) if !empty.contains(node))
+            if is_new && matches!(objective, Objective::Fill(empty) if !empty.contains(node))
                 || avoided.contains(&node)
             {
                 continue;
@@ -134,13 +134,13 @@ impl Configuration {
         demands: &BTreeMap<GroupId, Demand>,
         nodes: &[NodeId],
         homes: &Homes,
-        aim: Aim<'_>,
+        objective: Objective<'_>,
     ) -> Result<Self, ChangeError> {
         if let Some((group, demand)) = demands.iter().find(|(_, it)| it.replicas > nodes.len()) {
             return Err(self.few_nodes(*group, demand.replicas, nodes.len()));
         }
         let mut next = self.clone();
-        for (group, nodes) in choose(demands, (nodes, &self.unfit), homes, aim) {
+        for (group, nodes) in choose(demands, (nodes, &self.unfit), homes, objective) {
             if next.groups[&group].nodes != nodes {
                 next = next.place(group, nodes)?;
                 // One change, however many groups move.
@@ -193,7 +193,7 @@ impl Configuration {
         if empty.is_empty() || !self.is_at_rest() || !hosts.all(|it| ready.contains(it)) {
             return None;
         }
-        let next = self.place_all(&demands, self.members(), homes, Aim::Fill(&empty));
+        let next = self.place_all(&demands, self.members(), homes, Objective::Fill(&empty));
         Some(Self {
             newcomers: &self.newcomers - &empty,
             ..next.ok()?
@@ -220,7 +220,7 @@ impl Configuration {
             // These get their share once they are ready.
             newcomers: &self.newcomers & &self.unfit,
             drained: BTreeSet::new(),
-            ..self.place_all(&demands, self.members(), homes, Aim::Even)?
+            ..self.place_all(&demands, self.members(), homes, Objective::Even)?
         };
         Ok(match replicas {
             Some(_) => next.without_replica_targets(),
@@ -369,7 +369,7 @@ impl Configuration {
         for demand in demands.values_mut().filter(|it| it.nodes.contains(&node)) {
             demand.replicas = replicas(demand.replicas, others.len());
         }
-        let mut next = self.place_all(&demands, &others, homes, Aim::Still)?;
+        let mut next = self.place_all(&demands, &others, homes, Objective::Still)?;
         let targets = demands.keys().map(|id| (*id, self.replicas_wanted(*id)));
         next.replica_targets
             .extend(targets.filter(|(_, target)| *target > others.len()));

@@ -22,7 +22,7 @@ pub use self::plan::safe_to_retry;
 use self::plan::{Route, Step, place, plan};
 pub use self::shared::{route_shared, shareable_groups};
 use self::split::Split;
-use crate::across::{Coordinator, is_moving, run_across};
+use crate::cross_shard::{Coordinator, is_moving, run_across};
 use crate::join::join_all;
 
 const NOT_RUN: Reply = Reply::Error(ReplyError::NotReached);

@@ -30,6 +30,7 @@ mod barrier;
 mod claims;
 mod clocks;
 mod correction;
+mod maintenance;
 mod members;
 mod packets;
 mod peer;
@@ -38,7 +39,6 @@ mod sessions;
 mod spans;
 mod standing;
 mod status;
-mod upkeep;
 
 use clocks::Clocks;
 pub(crate) use clocks::Correction;

@@ -9,10 +9,10 @@
 //!
 //! [`run()`] runs one seed. [`Scenario`] holds what is drawn from it.
 
-mod aftermath;
 mod checks;
 mod clients;
 mod disasters;
+mod liveness;
 mod narration;
 mod node;
 mod resurrection;

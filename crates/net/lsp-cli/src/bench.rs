@@ -16,7 +16,7 @@ use lsp::{Client, Server, Stats};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
-use super::ending::{self, Delivery};
+use super::shutdown::{self, Delivery};
 use super::{ProtocolArgs, ServerArgs, counted, echo, version_name};
 
 /// A message begins with its sequence number and its scheduled send time.
@@ -98,7 +98,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
     {
         bail!("--rate must be above 0");
     }
-    let mut signals = ending::signals()?;
+    let mut signals = shutdown::signals()?;
     let (address, local) = if let Some(address) = &args.server {
         (address.clone(), None)
     } else {
@@ -182,7 +182,7 @@ async fn measure(
         note!("{} without an echo: not counted", counted(missing));
     }
     let outcome = echoes.outcome(args.bytes, stats);
-    match tokio::time::timeout(GRACE, ending::close(&client, signals)).await {
+    match tokio::time::timeout(GRACE, shutdown::close(&client, signals)).await {
         Ok(delivery) => {
             let delivery = delivery?;
             if delivery != Delivery::Whole {

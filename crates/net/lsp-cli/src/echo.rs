@@ -9,7 +9,7 @@ use cli_base::note;
 use lsp::{ConnError, ConnId, Server, WriteError};
 use lsp_core::limits::PAYLOAD_BYTES_MAX;
 
-use super::{ListenArgs, ProtocolArgs, counted, ending, version_name};
+use super::{ListenArgs, ProtocolArgs, counted, shutdown, version_name};
 
 /// Echo every message to its sender, until interrupted.
 ///
@@ -26,7 +26,7 @@ pub(crate) struct EchoArgs {
 }
 
 pub(crate) async fn run(args: EchoArgs) -> Result<ExitCode> {
-    let mut signals = ending::signals()?;
+    let mut signals = shutdown::signals()?;
     let mut config = args.protocol.config();
     // Any message that can be received can be echoed.
     config.core.payload_bytes_max = PAYLOAD_BYTES_MAX;
@@ -36,7 +36,7 @@ pub(crate) async fn run(args: EchoArgs) -> Result<ExitCode> {
         ended = echo(&server, args.quiet, &mut echoed) => ended?,
         () = signals.asked() => {}
     }
-    let delivery = ending::close_server(&server, echoed.clients, &mut signals).await?;
+    let delivery = shutdown::close_server(&server, echoed.clients, &mut signals).await?;
     note!("echoed {}; {delivery}", counted(echoed.messages));
     Ok(delivery.code())
 }

@@ -2,9 +2,9 @@
 
 mod bench;
 mod echo;
-mod ending;
 mod receive;
 mod send;
+mod shutdown;
 mod trace;
 
 use std::net::SocketAddr;
@@ -79,7 +79,7 @@ async fn dispatch(args: LspArgs) -> Result<ExitCode> {
 
 /// The protocol versions to use.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
-enum Spoken {
+enum ProtocolArg {
     /// Version 2 if the peer supports it, otherwise version 1
     #[default]
     Auto,
@@ -95,7 +95,7 @@ enum Spoken {
 struct ProtocolArgs {
     /// Protocol version
     #[arg(long, value_enum, default_value_t)]
-    protocol: Spoken,
+    protocol: ProtocolArg,
     /// Use the CMU 15-440 timing: a window of one, retransmission only at epoch boundaries
     #[arg(long)]
     original: bool,
@@ -118,9 +118,9 @@ impl ProtocolArgs {
             Config::default()
         };
         config.core.protocol = match self.protocol {
-            Spoken::Auto => Protocol::Auto,
-            Spoken::V1 => Protocol::V1,
-            Spoken::V2 => Protocol::V2,
+            ProtocolArg::Auto => Protocol::Auto,
+            ProtocolArg::V1 => Protocol::V1,
+            ProtocolArg::V2 => Protocol::V2,
         };
         config.core.epoch = Duration::from_millis(self.epoch);
         config.core.epoch_limit = self.epoch_limit;

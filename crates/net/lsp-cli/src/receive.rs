@@ -17,8 +17,8 @@ use indicatif::ProgressBar;
 use lsp::{ConnError, ConnId, Server};
 use tokio::task::coop::consume_budget;
 
-use super::ending::{self, Delivery};
 use super::send::{Header, Receipt, print_rate, progress};
+use super::shutdown::{self, Delivery};
 use super::{ListenArgs, ProtocolArgs, counted};
 
 /// The limit on a client's bytes that are still printed after Ctrl-C, twice the receive window. They
@@ -42,7 +42,7 @@ pub(crate) struct ReceiveArgs {
 }
 
 pub(crate) async fn run(args: ReceiveArgs) -> Result<ExitCode> {
-    let mut signals = ending::signals()?;
+    let mut signals = shutdown::signals()?;
     let into = args.into.as_deref().map(destination).transpose()?;
     let server = args.listen.bind(args.protocol.config()).await?;
     match &into {
@@ -85,7 +85,7 @@ async fn lines(server: &Server, signals: &mut Signals) -> Result<ExitCode> {
         ended = print_backlog(server, &mut printed) => ended?,
         () = signals.insisted() => false,
     };
-    let delivery = ending::close_server(server, printed.clients.into_keys(), signals).await?;
+    let delivery = shutdown::close_server(server, printed.clients.into_keys(), signals).await?;
     let received = counted(printed.messages);
     ensure!(
         is_complete,
@@ -197,7 +197,7 @@ async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<Exi
         // Remove the partial file, which may not exist.
         let _gone = std::fs::remove_file(&temporary);
     }
-    let delivery = ending::close_server(server, client, signals).await;
+    let delivery = shutdown::close_server(server, client, signals).await;
     let Some(stored) = stored else {
         note!("interrupted: no file was stored");
         return Ok(ExitCode::from(1));

@@ -17,7 +17,7 @@ use lsp::{Client, Config, Version};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use super::ending::{self, Delivery};
+use super::shutdown::{self, Delivery};
 use super::{ProtocolArgs, ServerArgs, counted, version_name};
 
 /// The chunk size in version 2: many datagrams, for low overhead.
@@ -106,7 +106,7 @@ impl Source {
 
 pub(crate) async fn run(args: SendArgs) -> Result<ExitCode> {
     let source = args.file.as_deref().map(Source::open).transpose()?;
-    let mut signals = ending::signals()?;
+    let mut signals = shutdown::signals()?;
     let config = with_short_queue(args.protocol.config(), source.as_ref());
     let client = tokio::select! {
         client = args.server.connect(config) => client?,
@@ -141,7 +141,7 @@ async fn file(client: &Client, source: Source, signals: &mut Signals) -> Result<
     let sent = bar.position();
     bar.finish_and_clear();
     // Close even after a failure, to tell the peer that no more data is coming.
-    let closed = ending::close(client, signals).await;
+    let closed = shutdown::close(client, signals).await;
     let Some(stored) = stored else {
         let bytes = bar.length().unwrap_or(0);
         note!("interrupted after {sent} of {bytes} bytes: the receiver did not confirm the file");
@@ -237,7 +237,7 @@ async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
     };
     let interrupted = ended.is_none();
     // Also after a bad line: those before it are still queued.
-    let delivery = ending::close(client, signals).await;
+    let delivery = shutdown::close(client, signals).await;
     // A connection that was lost before the close no longer counts its unacknowledged messages.
     ended.transpose().with_context(|| match &delivery {
         Ok(whole @ Delivery::Whole) => format!("sent {}; {whole}", counted(sent)),

@@ -20,7 +20,7 @@ use stdx::Prng;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-use super::{ListenArgs, ending};
+use super::{ListenArgs, shutdown};
 
 mod packet;
 
@@ -59,7 +59,7 @@ pub(crate) struct TraceArgs {
 }
 
 pub(crate) async fn run(args: TraceArgs) -> Result<ExitCode> {
-    let mut signals = ending::signals()?;
+    let mut signals = shutdown::signals()?;
     let server = resolve(&args.server)?;
     let listen = args.listen.address()?;
     anyhow::ensure!(

@@ -1,10 +1,10 @@
 //! One connection, seen from one side.
 //!
-//! This file has the state and the timers. The submodules handle incoming messages ([`arriving`]),
-//! outgoing ones ([`leaving`]) and the application's calls ([`serving`]).
+//! This file has the state and the timers. The submodules handle incoming messages ([`incoming`]),
+//! outgoing ones ([`outgoing`]) and the application's calls ([`serving`]).
 
-mod arriving;
-mod leaving;
+mod incoming;
+mod outgoing;
 mod serving;
 
 use std::collections::VecDeque;

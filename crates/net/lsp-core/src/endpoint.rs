@@ -10,10 +10,10 @@
 //! routing is in [`binary`], and the code common to both versions in [`link`].
 
 mod binary;
+mod bookkeeping;
 mod dialect;
 mod link;
 mod serving;
-mod settling;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

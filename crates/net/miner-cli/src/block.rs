@@ -17,7 +17,7 @@ use miner::template::{self, Template};
 use miner_kernels::{Header, Kernel, Problem, Target};
 
 use crate::progress::Bar;
-use crate::{Asked, LspArgs};
+use crate::{JobEnd, LspArgs};
 
 /// Find the nonce of a Bitcoin header, or build a whole block
 ///
@@ -204,10 +204,10 @@ async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> R
 async fn find(args: &BlockArgs, header: Header, target: Target) -> Result<Found> {
     let nonce = match &args.server {
         Some(server) => match ask(args, server, header).await? {
-            Asked::Outcome(Outcome::Result(best)) => u32::try_from(best.nonce).ok(),
-            Asked::Outcome(Outcome::Disconnected) => return Ok(Found::Disconnected),
-            Asked::Unreachable => return Ok(Found::Unreachable),
-            Asked::Interrupted => return Ok(Found::Interrupted),
+            JobEnd::Outcome(Outcome::Result(best)) => u32::try_from(best.nonce).ok(),
+            JobEnd::Outcome(Outcome::Disconnected) => return Ok(Found::Disconnected),
+            JobEnd::Unreachable => return Ok(Found::Unreachable),
+            JobEnd::Interrupted => return Ok(Found::Interrupted),
         },
         None => search_here(args, header, target).await?,
     };
@@ -217,7 +217,7 @@ async fn find(args: &BlockArgs, header: Header, target: Target) -> Result<Found>
 }
 
 /// Submits the search to a pool.
-async fn ask(args: &BlockArgs, server: &str, header: Header) -> Result<Asked> {
+async fn ask(args: &BlockArgs, server: &str, header: Header) -> Result<JobEnd> {
     let (address, lsp) = super::target(server, &args.lsp)?;
     let job = Job {
         server: address,

@@ -378,21 +378,21 @@ async fn client(args: ClientArgs) -> Result<ExitCode> {
         reconnect_for: reconnect_for(args.reconnect)?,
     };
     Ok(match ask(&job, &args.server).await? {
-        Asked::Outcome(Outcome::Result(best)) => {
+        JobEnd::Outcome(Outcome::Result(best)) => {
             say!("Result {} {}", best.hash, best.nonce);
             ExitCode::SUCCESS
         }
-        Asked::Outcome(Outcome::Disconnected) => {
+        JobEnd::Outcome(Outcome::Disconnected) => {
             say!("Disconnected");
             ExitCode::from(1)
         }
-        Asked::Unreachable => ExitCode::from(1),
-        Asked::Interrupted => interrupted(),
+        JobEnd::Unreachable => ExitCode::from(1),
+        JobEnd::Interrupted => interrupted(),
     })
 }
 
 /// The outcome of a job submitted to a pool.
-enum Asked {
+enum JobEnd {
     Outcome(Outcome),
     /// The server was never reached. The error has been printed.
     Unreachable,
@@ -400,22 +400,22 @@ enum Asked {
 }
 
 /// Runs a job on a pool, and shows its progress.
-async fn ask(job: &Job, server: &str) -> Result<Asked> {
+async fn ask(job: &Job, server: &str) -> Result<JobEnd> {
     let mut watch = progress::Watch::new(job, server);
     let mut signals = Signals::new()?;
     let on_news = |news| watch.on_news(news);
     let outcome = miner::client::ask_telling(job, on_news, signals.asked()).await;
     watch.end();
     match outcome {
-        Ok(Some(outcome)) => Ok(Asked::Outcome(outcome)),
-        Ok(None) => Ok(Asked::Interrupted),
+        Ok(Some(outcome)) => Ok(JobEnd::Outcome(outcome)),
+        Ok(None) => Ok(JobEnd::Interrupted),
         Err(error @ AskError::Connect(lsp::ConnectError::NoAnswer { .. })) => {
             let hint = Hint::new(
                 format!("cannot reach a server at {server}"),
                 "is `kontiki miner server` running there, and does the firewall allow UDP?",
             );
             error::print(&anyhow::Error::from(error).context(hint));
-            Ok(Asked::Unreachable)
+            Ok(JobEnd::Unreachable)
         }
         Err(error) => Err(error.into()),
     }

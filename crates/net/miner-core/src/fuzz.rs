@@ -284,7 +284,7 @@ pub fn pool(bytes: &[u8]) {
                     message,
                     nonces,
                     ..
-                } => given.push(Given {
+                } => given.push(AssignedRange {
                     worker,
                     range,
                     puzzle: crate::submission::puzzle(problem, &message, nonces)
@@ -312,7 +312,7 @@ pub fn pool(bytes: &[u8]) {
 }
 
 /// A range assigned to a worker.
-struct Given {
+struct AssignedRange {
     worker: WorkerId,
     range: RangeId,
     puzzle: Puzzle,
@@ -343,11 +343,11 @@ fn submission(who: u8, how: u8) -> Submission {
 }
 
 /// Answers one of the assigned ranges: correctly, incorrectly, or with a wrong id.
-fn answer(pool: &mut Pool, now: Instant, given: &mut Vec<Given>, how: u8) {
+fn answer(pool: &mut Pool, now: Instant, given: &mut Vec<AssignedRange>, how: u8) {
     if given.is_empty() {
         return;
     }
-    let Given {
+    let AssignedRange {
         worker,
         range,
         puzzle,

@@ -93,8 +93,8 @@ impl Header {
     /// The double SHA-256 by the reference implementation, which verifies claims.
     #[must_use]
     pub fn hash(&self) -> BlockHash {
-        let grind = Grind::new(*self, Target([0xff; 32]));
-        grind.hash(self.nonce())
+        let prepared = PreparedHeader::new(*self, Target([0xff; 32]));
+        prepared.hash(self.nonce())
     }
 
     /// The first nonce of a range, both ends included, whose hash is at most the target.
@@ -106,9 +106,9 @@ impl Header {
         nonces: RangeInclusive<u32>,
     ) -> Option<u32> {
         let (first, last) = nonces.into_inner();
-        simd::grind(
+        simd::find_nonce(
             kernel.instructions(),
-            &Grind::new(*self, target),
+            &PreparedHeader::new(*self, target),
             first,
             last,
         )
@@ -119,11 +119,11 @@ impl Header {
     #[must_use]
     pub fn minimum(&self, kernel: Kernel, nonces: RangeInclusive<u32>) -> Option<Best> {
         let (mut first, last) = nonces.into_inner();
-        let mut grind = Grind::new(*self, Target([0xff; 32]));
+        let mut prepared = PreparedHeader::new(*self, Target([0xff; 32]));
         let mut best = None;
         // Each hit becomes the new target. About fourteen of a million nonces set a new best.
-        while let Some(nonce) = simd::grind(kernel.instructions(), &grind, first, last) {
-            let hash = grind.hash(nonce).top();
+        while let Some(nonce) = simd::find_nonce(kernel.instructions(), &prepared, first, last) {
+            let hash = prepared.hash(nonce).top();
             best = Some(Best {
                 hash,
                 nonce: nonce.into(),
@@ -131,7 +131,7 @@ impl Header {
             let (Some(below), Some(next)) = (hash.checked_sub(1), nonce.checked_add(1)) else {
                 break;
             };
-            grind.aim(Target::below_top(below));
+            prepared.aim(Target::below_top(below));
             first = next;
         }
         best
@@ -262,7 +262,7 @@ impl fmt::Display for Target {
 
 /// A header and a target, ready for the kernels.
 #[derive(Clone, Debug)]
-pub(crate) struct Grind {
+pub(crate) struct PreparedHeader {
     /// The midstate after the first 64 bytes.
     pub(crate) state: State,
     /// The rest of the header, with zero for the nonce, and padding.
@@ -272,7 +272,7 @@ pub(crate) struct Grind {
     target: Target,
 }
 
-impl Grind {
+impl PreparedHeader {
     fn new(header: Header, target: Target) -> Self {
         let header = header.with_nonce(0);
         let (state, rest) = absorb(INITIAL, header.as_bytes());
@@ -280,14 +280,14 @@ impl Grind {
         bytes[..rest.len()].copy_from_slice(rest);
         bytes[rest.len()] = 0x80;
         bytes[56..].copy_from_slice(&(8 * HEADER_BYTES as u64).to_be_bytes());
-        let mut grind = Self {
+        let mut prepared = Self {
             state,
             block: block(&bytes),
             limit: 0,
             target,
         };
-        grind.aim(target);
-        grind
+        prepared.aim(target);
+        prepared
     }
 
     /// Changes the target.

@@ -15,7 +15,7 @@
     reason = "instructions beyond the baseline are unsafe to call and vectors are loaded by pointer"
 )]
 
-use crate::bitcoin::Grind;
+use crate::bitcoin::PreparedHeader;
 use crate::cmu::{Best, Run};
 
 #[macro_use]
@@ -89,9 +89,9 @@ pub(crate) fn minimum(instructions: Instructions, run: &Run, best: Option<Best>)
 /// # Panics
 ///
 /// When this CPU lacks the instructions.
-pub(crate) fn grind(
+pub(crate) fn find_nonce(
     instructions: Instructions,
-    grind: &Grind,
+    prepared: &PreparedHeader,
     first: u32,
     last: u32,
 ) -> Option<u32> {
@@ -100,16 +100,16 @@ pub(crate) fn grind(
         "a kernel is made only where it can run"
     );
     match instructions {
-        Instructions::Portable => portable::grind(grind, first, last),
+        Instructions::Portable => portable::find_nonce(prepared, first, last),
         // SAFETY: the CPU has the instructions, as was just checked.
         #[cfg(target_arch = "x86_64")]
-        Instructions::Avx2 => unsafe { avx2::grind(grind, first, last) },
+        Instructions::Avx2 => unsafe { avx2::find_nonce(prepared, first, last) },
         // SAFETY: as above.
         #[cfg(target_arch = "x86_64")]
-        Instructions::Avx512 => unsafe { avx512::grind(grind, first, last) },
+        Instructions::Avx512 => unsafe { avx512::find_nonce(prepared, first, last) },
         // SAFETY: as above.
         #[cfg(target_arch = "x86_64")]
-        Instructions::ShaNi => unsafe { sha_ni::grind(grind, first, last) },
+        Instructions::ShaNi => unsafe { sha_ni::find_nonce(prepared, first, last) },
         #[cfg(not(target_arch = "x86_64"))]
         _ => unreachable!("only the portable kernel exists here"),
     }

@@ -8,7 +8,7 @@ use market_proto::classic::v1 as pb;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use super::pace::{Dice, Report, Times};
+use super::pace::{Prng, Report, Times};
 use crate::place::PlaceArgs;
 
 const LOOKS: &[&str] = &[
@@ -89,17 +89,17 @@ pub(super) fn word(number: u64) -> String {
 
 /// An item determined by `number`, without its seller.
 pub(super) fn item(number: u64) -> pb::SellItemRequest {
-    let mut dice = Dice(number);
-    let (look, stuff, thing) = (dice.pick(LOOKS), dice.pick(STUFFS), dice.pick(THINGS));
-    let maker = word(dice.below(MAKERS));
+    let mut prng = Prng(number);
+    let (look, stuff, thing) = (prng.pick(LOOKS), prng.pick(STUFFS), prng.pick(THINGS));
+    let maker = word(prng.below(MAKERS));
     let mut text = Vec::new();
     for _ in 0..8 {
         // A skewed distribution: the first words occur in far more texts than the last.
-        let rare = (dice.below(WORDS) + 1) * (dice.below(WORDS) + 1) / WORDS;
+        let rare = (prng.below(WORDS) + 1) * (prng.below(WORDS) + 1) / WORDS;
         text.push(format!(
             "{} {} {}",
-            dice.pick(LOOKS),
-            dice.pick(STUFFS),
+            prng.pick(LOOKS),
+            prng.pick(STUFFS),
             word(rare)
         ));
     }
@@ -110,10 +110,10 @@ pub(super) fn item(number: u64) -> pb::SellItemRequest {
     ];
     pb::SellItemRequest {
         product_name: format!("{look} {stuff} {thing} {maker} K{number}"),
-        category: dice.pick(&categories).into(),
+        category: prng.pick(&categories).into(),
         quantity: ENOUGH,
         description: text.join(" "),
-        price_cents: dice.below(50_000).cast_signed() + 100,
+        price_cents: prng.below(50_000).cast_signed() + 100,
         ..pb::SellItemRequest::default()
     }
 }

@@ -111,9 +111,9 @@ pub(super) async fn run(workers: Vec<impl Worker>, pace: &Pace) -> Result<Report
 
 /// A deterministic pseudorandom number generator (`SplitMix64`).
 #[derive(Clone, Debug)]
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Prng(pub(super) u64);
 
-impl Dice {
+impl Prng {
     /// A number below `end`.
     pub(super) fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -4,13 +4,13 @@ use anyhow::Result;
 
 use super::browser::Browser;
 use super::goods::{MAKERS, THINGS, word};
-use super::pace::{self, Dice, Pace, Report, Worker};
+use super::pace::{self, Pace, Prng, Report, Worker};
 
 /// Searches in flight: in the closed-loop run, and at a fixed rate.
 const CLOSED: usize = 4;
 const OPEN: usize = 64;
 
-struct Seeker {
+struct SearchWorker {
     browser: Browser,
     /// The next page of the last search.
     more: Option<String>,
@@ -18,9 +18,9 @@ struct Seeker {
 
 /// The nth query: all items, the newest, words, prefixes, typos and price ranges.
 fn asked(number: u64) -> String {
-    let mut dice = Dice(number);
-    let thing = dice.pick(THINGS);
-    let maker = word(dice.below(MAKERS));
+    let mut prng = Prng(number);
+    let thing = prng.pick(THINGS);
+    let maker = word(prng.below(MAKERS));
     // Transpose two letters.
     let typo = [&maker[..1], &maker[2..3], &maker[1..2], &maker[3..]].concat();
     match number % 10 {
@@ -37,7 +37,7 @@ fn asked(number: u64) -> String {
     }
 }
 
-impl Worker for Seeker {
+impl Worker for SearchWorker {
     async fn act(&mut self, number: u64) -> bool {
         let more = self.more.take().filter(|_| number.is_multiple_of(4));
         let path = more.unwrap_or_else(|| asked(number));
@@ -50,11 +50,11 @@ impl Worker for Seeker {
 }
 
 pub(super) async fn run(web: &str, pace: &Pace) -> Result<Report> {
-    let mut seekers = Vec::new();
+    let mut workers = Vec::new();
     for _ in 0..if pace.rate.is_some() { OPEN } else { CLOSED } {
         let browser = Browser::open(web).await?;
         let more = None;
-        seekers.push(Seeker { browser, more });
+        workers.push(SearchWorker { browser, more });
     }
-    pace::run(seekers, pace).await
+    pace::run(workers, pace).await
 }

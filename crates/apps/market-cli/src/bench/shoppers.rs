@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::browser::{Browser, Page};
 use super::goods::item;
-use super::pace::{Dice, Report, Times};
+use super::pace::{Prng, Report, Times};
 
 /// A shopper's next task, named as in the original.
 #[derive(Clone, Copy, Debug)]
@@ -45,15 +45,15 @@ const TOGETHER: usize = 16;
 struct Shopper {
     browser: Browser,
     products: Vec<u64>,
-    dice: Dice,
+    prng: Prng,
     failed: u64,
 }
 
-fn task(dice: &mut Dice) -> Task {
+fn task(prng: &mut Prng) -> Task {
     let all = TASKS
         .iter()
         .flat_map(|(task, weight)| (0..*weight).map(|_| *task));
-    dice.pick(&all.collect::<Vec<_>>())
+    prng.pick(&all.collect::<Vec<_>>())
 }
 
 async fn sign_up(web: &str, name: &str) -> Result<Browser> {
@@ -95,7 +95,7 @@ impl Shopper {
         Ok(Self {
             browser: sign_up(&web, &format!("shopper+{number}")).await?,
             products,
-            dice: Dice(number),
+            prng: Prng(number),
             failed: 0,
         })
     }
@@ -111,9 +111,9 @@ impl Shopper {
     }
 
     async fn add_to_cart(&mut self) -> Result<Page> {
-        let product = self.dice.pick(&self.products);
+        let product = self.prng.pick(&self.products);
         self.look(&format!("/items/{product}")).await?;
-        let quantity = self.dice.below(10) + 1;
+        let quantity = self.prng.below(10) + 1;
         let fields = format!("item={product}&quantity={quantity}");
         let cart = self.browser.post("/cart", &fields).await?;
         Ok(self.check(cart))
@@ -124,7 +124,7 @@ impl Shopper {
             Task::Index => self.look("/").await,
             Task::SetCurrency => self.look("/?by=new").await,
             Task::BrowseProduct => {
-                let product = self.dice.pick(&self.products);
+                let product = self.prng.pick(&self.products);
                 self.look(&format!("/items/{product}")).await
             }
             Task::AddToCart => self.add_to_cart().await,
@@ -144,13 +144,13 @@ impl Shopper {
 
     async fn shop(mut self, end: Instant) -> Result<Times> {
         // Stagger the shoppers' start times.
-        let first = self.dice.below(*PAUSE.end());
+        let first = self.prng.below(*PAUSE.end());
         sleep(Duration::from_millis(first)).await;
         self.act(Task::Index).await?;
         while Instant::now() < end {
-            let next = task(&mut self.dice);
+            let next = task(&mut self.prng);
             self.act(next).await?;
-            let pause = PAUSE.start() + self.dice.below(PAUSE.end() - PAUSE.start());
+            let pause = PAUSE.start() + self.prng.below(PAUSE.end() - PAUSE.start());
             sleep(Duration::from_millis(pause)).await;
         }
         Ok(Times {

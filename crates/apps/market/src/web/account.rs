@@ -14,7 +14,7 @@ use market_core::wish::unwish;
 use market_core::{Draft, Party, Refusal, member};
 use maud::{Markup, html};
 
-use super::fields::{Asked, Fields, in_address};
+use super::fields::{Fields, QueryFields, in_address};
 use super::frame::Frame;
 use super::page_error::{PageError, sentence};
 use super::visitor::{Member, keep, party_of, refresh_token, source};
@@ -34,7 +34,7 @@ pub(crate) fn check_password(password: &str) -> Result<(), Refusal> {
 
 /// Selects the sign-up or the sign-in form.
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum Way {
+enum AccountForm {
     Join,
     SignIn,
 }
@@ -50,11 +50,11 @@ fn next(fields: &Fields) -> &str {
     }
 }
 
-fn form(site: &Site, way: Way, fields: &Fields, trouble: Option<&str>) -> Markup {
+fn form(site: &Site, way: AccountForm, fields: &Fields, trouble: Option<&str>) -> Markup {
     let to = next(fields);
     let (title, action, button, kind) = match way {
-        Way::Join => ("Sign up", "/sign-up", "Sign up", "new-password"),
-        Way::SignIn => ("Sign in", "/sign-in", "Sign in", "current-password"),
+        AccountForm::Join => ("Sign up", "/sign-up", "Sign up", "new-password"),
+        AccountForm::SignIn => ("Sign in", "/sign-in", "Sign in", "current-password"),
     };
     html! {
         div.narrow-page {
@@ -70,26 +70,29 @@ fn form(site: &Site, way: Way, fields: &Fields, trouble: Option<&str>) -> Markup
                 label {
                     "Password"
                     input type="password" name="password" required autocomplete=(kind)
-                        minlength=[(way == Way::Join).then_some(PASSWORD_CHARS_MIN)];
+                        minlength=[(way == AccountForm::Join).then_some(PASSWORD_CHARS_MIN)];
                 }
-                @if way == Way::Join && site.has_mail() { (email::field(fields.text("email"))) }
+                @if way == AccountForm::Join && site.has_mail() { (email::field(fields.text("email"))) }
                 button.strong { (button) }
             }
-            @if way == Way::SignIn && site.has_mail() { p { a href="/forgot" { "Forgot your password?" } } }
+            @if way == AccountForm::SignIn && site.has_mail() { p { a href="/forgot" { "Forgot your password?" } } }
             @match way {
-                Way::Join => p { "Already have an account? " a href=(format_args!("/sign-in?to={}", in_address(to))) { "Sign in" } },
-                Way::SignIn => p { "New here? " a href=(format_args!("/sign-up?to={}", in_address(to))) { "Sign up" } },
+                AccountForm::Join => p { "Already have an account? " a href=(format_args!("/sign-in?to={}", in_address(to))) { "Sign in" } },
+                AccountForm::SignIn => p { "New here? " a href=(format_args!("/sign-up?to={}", in_address(to))) { "Sign up" } },
             }
         }
     }
 }
 
-pub(super) async fn ask_in(State(site): State<Arc<Site>>, Asked(asked): Asked) -> Page {
-    Ok(Frame::default().page("Sign in", &form(&site, Way::SignIn, &asked, None)))
+pub(super) async fn ask_in(State(site): State<Arc<Site>>, QueryFields(asked): QueryFields) -> Page {
+    Ok(Frame::default().page("Sign in", &form(&site, AccountForm::SignIn, &asked, None)))
 }
 
-pub(super) async fn ask_join(State(site): State<Arc<Site>>, Asked(asked): Asked) -> Page {
-    Ok(Frame::default().page("Sign up", &form(&site, Way::Join, &asked, None)))
+pub(super) async fn ask_join(
+    State(site): State<Arc<Site>>,
+    QueryFields(asked): QueryFields,
+) -> Page {
+    Ok(Frame::default().page("Sign up", &form(&site, AccountForm::Join, &asked, None)))
 }
 
 /// Completes what a guest chose before signing in: `/items/ID?add=N` or `/items/ID?wish=yes`.
@@ -115,7 +118,7 @@ async fn resume(site: &Site, session: &Session, to: &str) -> Page {
 /// Sets the session's cookies and continues, or shows the form again with the error.
 async fn enter(
     site: &Site,
-    way: Way,
+    way: AccountForm,
     fields: &Fields,
     headers: &HeaderMap,
     outcome: Result<Session, PeopleError>,
@@ -148,7 +151,7 @@ pub(super) async fn sign_in(
     let people = &site.visitors.people;
     let source = source(&headers, client.origin);
     let session = people.sign_in_from(&source, fields.text("name"), fields.raw("password"));
-    enter(&site, Way::SignIn, &fields, &headers, session.await).await
+    enter(&site, AccountForm::SignIn, &fields, &headers, session.await).await
 }
 
 pub(super) async fn join(
@@ -159,7 +162,12 @@ pub(super) async fn join(
 ) -> Page {
     let (name, password) = (fields.text("name"), fields.raw("password"));
     if let Err(refusal) = check_password(password).and_then(|()| email::check(&fields)) {
-        let page = form(&site, Way::Join, &fields, Some(&refusal.to_string()));
+        let page = form(
+            &site,
+            AccountForm::Join,
+            &fields,
+            Some(&refusal.to_string()),
+        );
         let mut response = Frame::default().page("Sign up", &page);
         *response.status_mut() = axum::http::StatusCode::UNPROCESSABLE_ENTITY;
         return Ok(response);
@@ -191,7 +199,7 @@ pub(super) async fn join(
         }
         Err(error) => Err(error),
     };
-    enter(&site, Way::Join, &fields, &headers, session).await
+    enter(&site, AccountForm::Join, &fields, &headers, session).await
 }
 
 pub(super) async fn sign_out(State(site): State<Arc<Site>>, headers: HeaderMap) -> Page {

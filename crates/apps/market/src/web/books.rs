@@ -8,7 +8,7 @@ use market_core::journal::Entry;
 use maud::{Markup, html};
 
 use super::admin::{Admin, tabs};
-use super::fields::Asked;
+use super::fields::QueryFields;
 use super::{Page, Site};
 use crate::audit::audit;
 use crate::counter::now;
@@ -19,7 +19,7 @@ const SHOWN_MAX: usize = 1_000;
 pub(super) async fn show(
     State(site): State<Arc<Site>>,
     Admin(member): Admin,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     let today = now().to_string();
     let date = match asked.text("date") {

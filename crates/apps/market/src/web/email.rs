@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tracing::warn;
 
 use super::account::{PASSWORD_CHARS_MIN, check_password};
-use super::fields::{Asked, Fields, in_address};
+use super::fields::{Fields, QueryFields, in_address};
 use super::frame::Frame;
 use super::page_error::PageError;
 use super::visitor::{Member, keep, party_of, source};
@@ -65,7 +65,10 @@ pub(super) async fn change(
     Ok(see("/me"))
 }
 
-pub(super) async fn forgot_form(State(site): State<Arc<Site>>, Asked(asked): Asked) -> Page {
+pub(super) async fn forgot_form(
+    State(site): State<Arc<Site>>,
+    QueryFields(asked): QueryFields,
+) -> Page {
     site.check_mail()?;
     let main = html! {
         div.narrow-page {
@@ -106,7 +109,10 @@ pub(super) async fn forgot(State(site): State<Arc<Site>>, fields: Fields) -> Pag
 
 /// The page of a reset link. Showing it does not redeem the token, because mail scanners open
 /// links.
-pub(super) async fn reset_form(State(site): State<Arc<Site>>, Asked(asked): Asked) -> Page {
+pub(super) async fn reset_form(
+    State(site): State<Arc<Site>>,
+    QueryFields(asked): QueryFields,
+) -> Page {
     site.reset_page(&asked, None).await
 }
 

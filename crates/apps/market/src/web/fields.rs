@@ -17,7 +17,7 @@ pub(super) struct Fields(BTreeMap<String, String>);
 
 /// The fields of a query string.
 #[derive(Debug, Default)]
-pub(super) struct Asked(pub(super) Fields);
+pub(super) struct QueryFields(pub(super) Fields);
 
 impl Fields {
     pub(super) fn read(text: &[u8]) -> Self {
@@ -106,7 +106,7 @@ impl<S: Send + Sync> FromRequest<S> for Fields {
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Asked {
+impl<S: Send + Sync> FromRequestParts<S> for QueryFields {
     type Rejection = PageError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, PageError> {

@@ -14,7 +14,7 @@ use market_core::wish::Wish;
 use market_core::{Currency, Money, Party, Refusal};
 use maud::{Markup, html};
 
-use super::fields::{Asked, Fields, in_address};
+use super::fields::{Fields, QueryFields, in_address};
 use super::frame::{more, picture, stars};
 use super::page_error::PageError;
 use super::visitor::{ADMIN, Visitor};
@@ -45,7 +45,7 @@ fn price(asked: &Fields, currency: Currency) -> Result<RangeInclusive<i64>, Refu
 pub(super) async fn catalogue(
     State(site): State<Arc<Site>>,
     visitor: Visitor,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     let mut frame = site.frame(&visitor).await?;
     asked.text("q").clone_into(&mut frame.searched);
@@ -292,7 +292,7 @@ impl Site {
                             }
                         }
                     }
-                    (super::desk::rates::summary(&rates.unwrap_or_default()))
+                    (super::dashboard::rates::summary(&rates.unwrap_or_default()))
                 }
                 @if !item.description.is_empty() {
                     section {
@@ -356,7 +356,7 @@ fn wish_button(id: u64, is_wished: bool) -> Markup {
 pub(super) async fn seller(
     State(site): State<Arc<Site>>,
     visitor: Visitor,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Result<Response, PageError> {
     let seller = Party::of_id(asked.text("name")).ok_or_else(PageError::not_found)?;
     let catalogue = &site.shop.catalogue;

@@ -11,9 +11,9 @@ use market_core::{Moment, Money, Party, Refusal};
 use maud::{Markup, html};
 
 use super::admin::{self, Admin};
-use super::desk::order::{badge, link};
-use super::desk::{self, Seller};
-use super::fields::{Asked, Fields, in_address};
+use super::dashboard::order::{badge, link};
+use super::dashboard::{self, Seller};
+use super::fields::{Fields, QueryFields, in_address};
 use super::frame::{date, more};
 use super::visitor::Member;
 use super::{Page, Site};
@@ -24,7 +24,7 @@ const SHOWN_MAX: usize = 50;
 pub(super) async fn all(
     State(site): State<Arc<Site>>,
     Admin(member): Admin,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     site.order_list(&member, None, &asked).await
 }
@@ -32,7 +32,7 @@ pub(super) async fn all(
 pub(super) async fn own(
     State(site): State<Arc<Site>>,
     Seller(member): Seller,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     site.check_seller(&member).await?;
     site.order_list(&member, Some(&member.party), &asked).await
@@ -43,7 +43,7 @@ impl Site {
         let names = ["from", "to", "status", "q"];
         let [from, to, status, text] = names.map(|name| asked.text(name));
         let path = seller.map_or("/admin/orders", |_| "/desk/orders");
-        let tabs = seller.map_or_else(|| admin::tabs(path), |_| desk::tabs(path));
+        let tabs = seller.map_or_else(|| admin::tabs(path), |_| dashboard::tabs(path));
         let head = html! { (tabs) h1 { "Orders" } (filters(path, asked)) };
         let frame = self.frame(&member.visitor()).await?;
         let mut filter = match Filter::parse(from, to, status, text) {

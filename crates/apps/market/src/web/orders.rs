@@ -12,7 +12,7 @@ use market_core::words::Terms;
 use market_core::{Draft, Entity as _, Money, Party, Refusal};
 use maud::{Markup, html};
 
-use super::fields::{Asked, Fields};
+use super::fields::{Fields, QueryFields};
 use super::frame::{date, minutes_until};
 use super::page_error::PageError;
 use super::visitor::{Member, Visitor};
@@ -25,7 +25,7 @@ const SHOWN_MAX: usize = 30;
 pub(super) async fn list(
     State(site): State<Arc<Site>>,
     member: Member,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     let from = asked
         .has("from")

@@ -125,7 +125,7 @@ impl Payments {
 
 /// The body of a provider's webhook.
 #[derive(Debug, Deserialize, Serialize)]
-struct Told {
+struct WebhookBody {
     buyer: String,
     order: OrderId,
     /// The provider's reference for the payment, by which duplicates are detected.
@@ -196,7 +196,7 @@ fn check(provider: &Provider, headers: &HeaderMap, text: &[u8]) -> Result<(), Re
 
 impl Site {
     async fn told(&self, provider: &Provider, body: &[u8]) -> Result<(), Refusal> {
-        let told: Told = serde_json::from_slice(body)
+        let told: WebhookBody = serde_json::from_slice(body)
             .map_err(|error| Refusal::invalid(format!("the message can't be read: {error}")))?;
         if told.amount.minor <= 0 {
             return Err(Refusal::invalid("an amount must be more than 0"));
@@ -244,7 +244,7 @@ impl Site {
 
 /// A pending refund, as sent to a provider.
 #[derive(Serialize)]
-struct Owed {
+struct PendingRefund {
     /// The id with which the provider confirms it.
     refund: String,
     #[serde(flatten)]
@@ -271,8 +271,8 @@ pub(super) async fn owed(
         return Err(Refusal::Forbidden(why.into()).into());
     }
     let refunds = site.refunds(&name).await?.into_iter();
-    let owed: Vec<Owed> = refunds
-        .map(|(key, of)| Owed {
+    let owed: Vec<PendingRefund> = refunds
+        .map(|(key, of)| PendingRefund {
             refund: key.as_str().to_owned(),
             of,
         })

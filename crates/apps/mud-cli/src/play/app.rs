@@ -6,7 +6,7 @@ use mud_core::{Scene, Vitals, commands};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 
 use crate::play::QUIT;
-use crate::play::wire::News;
+use crate::play::wire::ServerMessage;
 
 /// The length of the scrollback in paragraphs, and of the input history in lines.
 const PARAGRAPHS_MAX: usize = 2_000;
@@ -20,7 +20,7 @@ pub(super) type Paragraph = Vec<(String, String)>;
 
 /// The action that a key press requests.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) enum Deed {
+pub(super) enum KeyAction {
     Nothing,
     Send(String),
     Leave,
@@ -63,11 +63,11 @@ struct Completing {
 
 impl App {
     /// Applies a server message. Returns false once the session has ended.
-    pub(super) fn hear(&mut self, news: News) -> bool {
+    pub(super) fn hear(&mut self, news: ServerMessage) -> bool {
         match news {
-            News::Text(pieces) => self.add(pieces),
-            News::Prompt(prompt) => self.prompt = prompt,
-            News::Secret(on) => {
+            ServerMessage::Text(pieces) => self.add(pieces),
+            ServerMessage::Prompt(prompt) => self.prompt = prompt,
+            ServerMessage::Secret(on) => {
                 // A reconnection or a restart ends the dialog, and must not reveal a half-typed
                 // password.
                 if self.is_secret && !on {
@@ -75,12 +75,12 @@ impl App {
                 }
                 self.is_secret = on;
             }
-            News::Scene(scene) => self.scene = Some(scene),
-            News::Vitals(vitals) => self.vitals = Some(vitals),
-            News::Connected(on) => self.is_connected = on,
-            News::Reader(on) => self.is_reader = on,
-            News::End(is_over) => return !is_over,
-            News::Pass(_) => {}
+            ServerMessage::Scene(scene) => self.scene = Some(scene),
+            ServerMessage::Vitals(vitals) => self.vitals = Some(vitals),
+            ServerMessage::Connected(on) => self.is_connected = on,
+            ServerMessage::Reader(on) => self.is_reader = on,
+            ServerMessage::End(is_over) => return !is_over,
+            ServerMessage::Pass(_) => {}
         }
         true
     }
@@ -92,9 +92,9 @@ impl App {
         self.log.push_back(paragraph);
     }
 
-    pub(super) fn on_key(&mut self, key: KeyEvent) -> Deed {
+    pub(super) fn on_key(&mut self, key: KeyEvent) -> KeyAction {
         if key.kind == KeyEventKind::Release {
-            return Deed::Nothing;
+            return KeyAction::Nothing;
         }
         if key.code != KeyCode::Tab {
             self.completing = None;
@@ -124,10 +124,10 @@ impl App {
             KeyCode::Tab => self.complete(),
             _ => {}
         }
-        Deed::Nothing
+        KeyAction::Nothing
     }
 
-    fn on_control(&mut self, code: KeyCode) -> Deed {
+    fn on_control(&mut self, code: KeyCode) -> KeyAction {
         match code {
             KeyCode::Char('c') => return self.leave(),
             KeyCode::Char('d') if self.line.is_empty() => return self.leave(),
@@ -145,16 +145,16 @@ impl App {
             }
             _ => {}
         }
-        Deed::Nothing
+        KeyAction::Nothing
     }
 
     /// Signs out first if possible. A second request exits at once.
-    fn leave(&mut self) -> Deed {
+    fn leave(&mut self) -> KeyAction {
         let is_playing = self.vitals.is_some() && self.is_connected;
         if is_playing && !core::mem::replace(&mut self.is_leaving, true) {
-            return Deed::Send(QUIT.to_owned());
+            return KeyAction::Send(QUIT.to_owned());
         }
-        Deed::Leave
+        KeyAction::Leave
     }
 
     fn insert(&mut self, letter: char) {
@@ -167,7 +167,7 @@ impl App {
         self.cursor = self.line.len();
     }
 
-    fn send(&mut self) -> Deed {
+    fn send(&mut self) -> KeyAction {
         let line: String = core::mem::take(&mut self.line).into_iter().collect();
         (self.cursor, self.scroll) = (0, 0);
         if !self.is_secret && !line.is_empty() {
@@ -180,7 +180,7 @@ impl App {
             self.add(vec![("mine".to_owned(), format!("> {line}"))]);
         }
         self.at = self.past.len();
-        Deed::Send(line)
+        KeyAction::Send(line)
     }
 
     fn recall(&mut self, at: usize) {
@@ -269,7 +269,7 @@ impl App {
 mod tests {
     use super::*;
 
-    fn press(app: &mut App, code: KeyCode) -> Deed {
+    fn press(app: &mut App, code: KeyCode) -> KeyAction {
         app.on_key(KeyEvent::new(code, KeyModifiers::NONE))
     }
 
@@ -286,11 +286,11 @@ mod tests {
     #[test]
     fn an_unsent_password_is_discarded_when_its_dialog_ends() {
         let mut app = App::default();
-        app.hear(News::Secret(true));
+        app.hear(ServerMessage::Secret(true));
         write(&mut app, "secret1");
-        app.hear(News::Secret(true));
+        app.hear(ServerMessage::Secret(true));
         assert_eq!(line(&app), "secret1");
-        app.hear(News::Secret(false));
+        app.hear(ServerMessage::Secret(false));
         assert_eq!(line(&app), "");
     }
 
@@ -299,15 +299,18 @@ mod tests {
         let mut app = App::default();
         for text in ["look", "mine 3"] {
             write(&mut app, text);
-            assert_eq!(press(&mut app, KeyCode::Enter), Deed::Send(text.to_owned()));
+            assert_eq!(
+                press(&mut app, KeyCode::Enter),
+                KeyAction::Send(text.to_owned())
+            );
         }
-        app.hear(News::Secret(true));
+        app.hear(ServerMessage::Secret(true));
         write(&mut app, "secret1");
         assert_eq!(
             press(&mut app, KeyCode::Enter),
-            Deed::Send("secret1".to_owned())
+            KeyAction::Send("secret1".to_owned())
         );
-        app.hear(News::Secret(false));
+        app.hear(ServerMessage::Secret(false));
         write(&mut app, "dra");
         press(&mut app, KeyCode::Up);
         assert_eq!(line(&app), "mine 3");
@@ -332,7 +335,7 @@ mod tests {
             ("plain".to_owned(), "You see ".to_owned()),
             ("thing".to_owned(), "a brass lamp".to_owned()),
         ];
-        app.hear(News::Text(lamp));
+        app.hear(ServerMessage::Text(lamp));
         write(&mut app, "inv");
         press(&mut app, KeyCode::Tab);
         assert_eq!(line(&app), "inventory");
@@ -362,6 +365,6 @@ mod tests {
         assert_eq!(line(&app), "say  \u{e9}");
         // Not signed in, so it exits at once.
         let leave = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
-        assert_eq!(app.on_key(leave), Deed::Leave);
+        assert_eq!(app.on_key(leave), KeyAction::Leave);
     }
 }

@@ -12,7 +12,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use tokio::sync::mpsc::{self, error::SendError};
 use tokio::time::{Instant, sleep_until};
 
-use crate::play::wire::News;
+use crate::play::wire::ServerMessage;
 
 /// After the end of input, the client asks to leave after this much silence. It exceeds an attempt's
 /// duration under the classic rules, because older servers take [`QUIT_IF_IDLE`] for `quit`.
@@ -27,7 +27,7 @@ const LINES_AHEAD: u32 = 50;
 /// Returns false if something was typed, but the session ended without a sign-in.
 pub(super) async fn play(
     typed: mpsc::Sender<String>,
-    mut news: mpsc::Receiver<News>,
+    mut news: mpsc::Receiver<ServerMessage>,
 ) -> Result<bool> {
     let (end, mut ended) = mpsc::channel::<()>(1);
     let has_typed = Arc::new(AtomicBool::new(false));
@@ -66,18 +66,18 @@ pub(super) async fn play(
         };
         silent_at = silent_at.map(|_| Instant::now() + SILENCE);
         match heard {
-            Some(News::Text(pieces)) => {
+            Some(ServerMessage::Text(pieces)) => {
                 let text: String = pieces.into_iter().map(|(_, text)| text).collect();
                 say!("{text}");
             }
-            Some(News::Prompt(prompt)) if prompt != "> " => say!("{}", prompt.trim_end()),
-            Some(News::Secret(on)) => terminal.hide(on)?,
-            Some(News::Vitals(_)) => (is_playing, has_played) = (true, true),
-            Some(News::Connected(false)) => {
+            Some(ServerMessage::Prompt(prompt)) if prompt != "> " => say!("{}", prompt.trim_end()),
+            Some(ServerMessage::Secret(on)) => terminal.hide(on)?,
+            Some(ServerMessage::Vitals(_)) => (is_playing, has_played) = (true, true),
+            Some(ServerMessage::Connected(false)) => {
                 is_playing = false;
                 say!("The connection is lost. Trying again.");
             }
-            Some(News::End(_)) | None => break,
+            Some(ServerMessage::End(_)) | None => break,
             Some(_) => {}
         }
         io::stdout().flush()?;

@@ -15,9 +15,9 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Borders, Gauge, Paragraph};
 use tokio::sync::mpsc;
 
-use crate::play::app::{App, Deed};
+use crate::play::app::{App, KeyAction};
 use crate::play::map::{Mark, marks};
-use crate::play::wire::News;
+use crate::play::wire::ServerMessage;
 
 /// Narrower terminals have no map beside the text.
 const SIDE_FROM: u16 = 90;
@@ -30,7 +30,7 @@ const SCROLL_MAX: usize = 20_000;
 
 pub(super) async fn play(
     typed: mpsc::Sender<String>,
-    mut news: mpsc::Receiver<News>,
+    mut news: mpsc::Receiver<ServerMessage>,
 ) -> Result<()> {
     let (to, mut events) = mpsc::channel(64);
     std::thread::Builder::new()
@@ -55,15 +55,15 @@ pub(super) async fn play(
                     }
                 }
                 event = events.recv() => {
-                    let deed = match event {
+                    let action = match event {
                         Some(Event::Key(key)) => app.on_key(key),
-                        Some(_) => Deed::Nothing,
-                        None => Deed::Leave,
+                        Some(_) => KeyAction::Nothing,
+                        None => KeyAction::Leave,
                     };
-                    match deed {
-                        Deed::Nothing => {}
-                        Deed::Leave => return Ok(()),
-                        Deed::Send(line) => {
+                    match action {
+                        KeyAction::Nothing => {}
+                        KeyAction::Leave => return Ok(()),
+                        KeyAction::Send(line) => {
                             if typed.send(line).await.is_err() {
                                 return Ok(());
                             }
@@ -310,7 +310,10 @@ mod tests {
     #[test]
     fn a_long_chinese_sentence_is_shown_whole() {
         let mut app = App::default();
-        app.hear(News::Text(vec![("talk".to_owned(), "\u{4e2d}".repeat(90))]));
+        app.hear(ServerMessage::Text(vec![(
+            "talk".to_owned(),
+            "\u{4e2d}".repeat(90),
+        )]));
         let mut terminal =
             ratatui::Terminal::new(ratatui::backend::TestBackend::new(64, 12)).unwrap();
         terminal.draw(|frame| draw(frame, &mut app)).unwrap();

@@ -29,7 +29,7 @@ type Socket = WebSocketStream<Stream>;
 /// A message from the server.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum News {
+pub(super) enum ServerMessage {
     /// A paragraph: pieces with their styles.
     Text(Vec<(String, String)>),
     /// The prompt.
@@ -109,7 +109,7 @@ pub(super) async fn converse(
     target: Target,
     mut socket: Socket,
     mut typed: mpsc::Receiver<String>,
-    news: mpsc::Sender<News>,
+    news: mpsc::Sender<ServerMessage>,
 ) {
     let mut pass = None;
     loop {
@@ -118,7 +118,7 @@ pub(super) async fn converse(
         }
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         socket = loop {
-            if news.send(News::Connected(false)).await.is_err() {
+            if news.send(ServerMessage::Connected(false)).await.is_err() {
                 return;
             }
             sleep(backoff.advance()).await;
@@ -134,13 +134,13 @@ async fn talk(
     socket: &mut Socket,
     pass: &mut Option<String>,
     typed: &mut mpsc::Receiver<String>,
-    to: &mpsc::Sender<News>,
+    to: &mpsc::Sender<ServerMessage>,
 ) -> bool {
     let hello = json!({ "pass": pass.as_deref() }).to_string();
     if socket.send(Message::text(hello)).await.is_err() {
         return false;
     }
-    if to.send(News::Connected(true)).await.is_err() {
+    if to.send(ServerMessage::Connected(true)).await.is_err() {
         return true;
     }
     loop {
@@ -153,13 +153,13 @@ async fn talk(
                     continue;
                 };
                 // A newer server may send unknown messages.
-                let Ok(news) = serde_json::from_str::<News>(&text) else {
+                let Ok(news) = serde_json::from_str::<ServerMessage>(&text) else {
                     continue;
                 };
-                if let News::Pass(new) = &news {
+                if let ServerMessage::Pass(new) = &news {
                     *pass = Some(new.clone());
                 }
-                let is_last = matches!(news, News::End(_));
+                let is_last = matches!(news, ServerMessage::End(_));
                 if to.send(news).await.is_err() || is_last {
                     return true;
                 }

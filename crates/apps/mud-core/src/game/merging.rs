@@ -13,7 +13,7 @@ use crate::game::login::span;
 use crate::game::rewards::PAYER_TIMEOUT;
 use crate::game::{BEAT, Game, Shown};
 use crate::paint::bad;
-use crate::records::{Audience, Beat, Character, Location, PREFIX, Presence, Talk, decode};
+use crate::records::{Audience, Character, Heartbeat, Location, PREFIX, Presence, Talk, decode};
 use crate::standing::Standing;
 use crate::world::{Place, Room, Thing};
 
@@ -72,7 +72,7 @@ impl Game {
             Some(("rest", id)) => self.see_rest(id, value),
             Some(("talk", id)) => self.hear(id, decode(value)),
             Some(("region", region)) if region != self.region => {
-                if let Some(Beat { at_ms }) = decode(value) {
+                if let Some(Heartbeat { at_ms }) = decode(value) {
                     // The sender's clock may be wrong, so use the arrival time once the game is
                     // open.
                     let said = Instant::from_nanos(at_ms.saturating_mul(1_000_000));

@@ -268,14 +268,14 @@ fn unseen_writes(calls: &[Call]) -> BTreeSet<usize> {
 
 /// The visited states: each a set of placed calls and the resulting value.
 #[derive(Default)]
-struct Tried {
+struct Visited {
     by_hash: BTreeMap<u64, Vec<(Runs, u32)>>,
     count: u64,
     /// One unit per 8 words that were encoded, and one per byte that is stored.
     work: u64,
 }
 
-impl Tried {
+impl Visited {
     fn insert(&mut self, hash: u64, placed: &Bits, state: u32) -> bool {
         let tried = (placed.runs(), state);
         self.work += placed.0.len() as u64 / 8;
@@ -458,7 +458,7 @@ pub(super) fn is_witness(calls: &[Call], writes: impl Iterator<Item = usize>) ->
 #[must_use]
 pub fn search(calls: &[Call], states_max: u64, work_max: u64) -> Found {
     let mut order = Order::new(calls);
-    let mut tried = Tried::default();
+    let mut tried = Visited::default();
     let mut furthest = Furthest::default();
     order.place_reads();
     let mut at = order.events.head;

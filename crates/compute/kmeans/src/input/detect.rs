@@ -41,12 +41,12 @@ pub(crate) struct Detected {
 
 /// An error message and the record that caused it.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Wrong {
+pub(crate) struct RecordError {
     pub(crate) offset: Option<u64>,
     pub(crate) what: String,
 }
 
-impl From<String> for Wrong {
+impl From<String> for RecordError {
     fn from(what: String) -> Self {
         Self { offset: None, what }
     }
@@ -90,7 +90,7 @@ struct Table<'a> {
 }
 
 /// Inspects the first lines of a file; `None` if it has no points.
-pub(crate) fn detect(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Wrong> {
+pub(crate) fn detect(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, RecordError> {
     let with_marked = comments::table_lines(lines, reading, true);
     let without = comments::table_lines(lines, reading, false);
     let found = match detect_in(&with_marked, reading) {
@@ -134,7 +134,7 @@ pub(crate) fn detect(lines: &[Line], reading: &Reading) -> Result<Option<Detecte
 }
 
 /// The same for lines without comments.
-fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Wrong> {
+fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, RecordError> {
     let Some(table) = Table::of(lines, reading) else {
         return Ok(None);
     };
@@ -164,7 +164,7 @@ fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Wron
     let take = columns.choose(reading, &aside)?;
     let has_more = lines.len() >= SAMPLE_LINES;
     for &at in &take {
-        check_column(&columns, (points, has_more), at, take.len()).map_err(|what| Wrong {
+        check_column(&columns, (points, has_more), at, take.len()).map_err(|what| RecordError {
             offset: Some(table.lines[first].offset),
             what,
         })?;
@@ -266,7 +266,7 @@ impl<'a> Table<'a> {
     }
 
     /// The first row that is a point; the one before it names the columns.
-    fn first_point(&self, reading: &Reading) -> Result<Option<usize>, Wrong> {
+    fn first_point(&self, reading: &Reading) -> Result<Option<usize>, RecordError> {
         let width = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let is_title = |row: &Vec<Cow<'_, [u8]>>| width > 1 && is_title(row);
         let has_number = |row: &Vec<Cow<'_, [u8]>>| row.iter().any(|cell| is_number(cell));
@@ -317,11 +317,11 @@ impl<'a> Table<'a> {
         }
     }
 
-    fn wrong_text(&self, at: usize) -> Wrong {
+    fn wrong_text(&self, at: usize) -> RecordError {
         let mut cells = self.rows[at].iter().enumerate();
         let found = cells.find(|(_, cell)| !is_number(cell));
         let (field, text) = found.map_or((0, &[][..]), |(field, cell)| (field, &**cell));
-        Wrong {
+        RecordError {
             offset: Some(self.lines[at].offset),
             what: format!("field {}{}", field + 1, cells::wrong(text)),
         }
@@ -379,7 +379,12 @@ impl<'a> Table<'a> {
     }
 
     /// Decimal commas between commas look like twice as many columns as there are names.
-    fn check_commas(&self, first: usize, width: usize, reading: &Reading) -> Result<(), Wrong> {
+    fn check_commas(
+        &self,
+        first: usize,
+        width: usize,
+        reading: &Reading,
+    ) -> Result<(), RecordError> {
         let names = first.checked_sub(1).map_or(0, |at| self.rows[at].len());
         let is_quoted = self.lines[first].text.contains(&b'"');
         let is_open = reading.delimiter.is_none() && self.delimiter == Some(b',') && !is_quoted;
@@ -390,7 +395,7 @@ impl<'a> Table<'a> {
             1 => "pass --decimal comma",
             _ => "save it with semicolons between columns",
         };
-        Err(Wrong {
+        Err(RecordError {
             offset: Some(self.lines[first].offset),
             what: format!(
                 "has {width} fields, but the header has {names}: if these are decimal commas, \
@@ -426,7 +431,7 @@ impl<'a> Table<'a> {
     }
 
     /// The numbers per line, if the lines mix several delimiters. Fails if that is ambiguous.
-    fn mixed(&self, first: usize, reading: &Reading) -> Result<Option<usize>, Wrong> {
+    fn mixed(&self, first: usize, reading: &Reading) -> Result<Option<usize>, RecordError> {
         let is_free = reading.columns.is_empty() && reading.drop.is_empty();
         if !is_free || reading.delimiter.is_some() || reading.decimal == Some(Decimal::Comma) {
             return Ok(None);
@@ -452,7 +457,7 @@ impl<'a> Table<'a> {
         };
         let open = self.lines[first..].iter().find(by_blanks);
         match open.filter(|_| reading.decimal.is_none()) {
-            Some(line) => Err(Wrong {
+            Some(line) => Err(RecordError {
                 offset: Some(line.offset),
                 what: format!(
                     "`{}` may have decimal commas, or commas between numbers: pass --decimal comma \

@@ -8,7 +8,9 @@ use mapreduce_data::{Compression, CsvOptions, Encoding, Found, Reader, Split, fi
 
 use crate::input::cells::{Cells, Decimal, Row};
 use crate::input::columns::Reading;
-use crate::input::detect::{self, Detected, Line, SAMPLE_LINES, Wrong, is_blank, is_empty_row};
+use crate::input::detect::{
+    self, Detected, Line, RecordError, SAMPLE_LINES, is_blank, is_empty_row,
+};
 use crate::input::{Facts, Format, InputError, MISSING_HINT, Segment, comments, numbers};
 
 /// How a file of lines is read.
@@ -63,7 +65,7 @@ pub(crate) fn inspect(
         .collect();
     let lines = first_lines(&mut reader)?;
     let detected =
-        detect::detect(&lines, reading).map_err(|Wrong { offset, what }| match offset {
+        detect::detect(&lines, reading).map_err(|RecordError { offset, what }| match offset {
             Some(offset) => at_line(&segment(&text), &text, offset, what),
             None => InputError::file(&found.location, what),
         })?;

@@ -17,8 +17,8 @@ use stdx::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::coordinator::ending::{self, Submission, give_back, has_claim};
-use crate::coordinator::history::{History, What};
+use crate::coordinator::finalize::{self, Submission, give_back, has_claim};
+use crate::coordinator::history::{EntryContent, History};
 use crate::coordinator::peer::{self, Peer, ToWorkerSender};
 use crate::coordinator::plan;
 use crate::coordinator::running::Running;
@@ -243,7 +243,7 @@ impl Driver {
             }
         };
         let mut history = History::open(&spec.id, Arc::clone(&storage), &self.scratch).await;
-        history.add(What::Opened(job.epoch().0));
+        history.add(EntryContent::Opened(job.epoch().0));
         let mut running = Running {
             spec,
             job,
@@ -544,7 +544,7 @@ impl Driver {
             self.queue.remove(at);
             self.closing
                 .insert(id.to_owned(), spec.request.output.clone());
-            ending::close(spec, None, outcome, self.inputs.clone());
+            finalize::close(spec, None, outcome, self.inputs.clone());
             return Ok(());
         }
         Err(if self.jobs.contains_key(id) {
@@ -582,7 +582,7 @@ impl Driver {
                     Action::Remove { attempt, task } => running.remove(attempt, task),
                     Action::Tell(event) => {
                         tracing::debug!(?event, job = id, "job");
-                        running.history.add(What::Event(event));
+                        running.history.add(EntryContent::Event(event));
                     }
                     Action::Ended(outcome) => self.on_job_ended(&id, outcome),
                 }
@@ -602,7 +602,7 @@ impl Driver {
         }
         self.closing
             .insert(id.to_owned(), spec.request.output.clone());
-        ending::close(spec, Some(history), outcome, self.inputs.clone());
+        finalize::close(spec, Some(history), outcome, self.inputs.clone());
     }
 
     async fn on_closed(&mut self, id: &str, outcome: Outcome) -> Result<(), Error> {

@@ -24,13 +24,13 @@ use crate::{limits, timeline};
 pub(crate) struct Entry {
     /// The time, in Unix milliseconds.
     pub(crate) at: u64,
-    pub(crate) what: What,
+    pub(crate) what: EntryContent,
 }
 
 /// The content of an entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum What {
+pub(crate) enum EntryContent {
     /// A coordinator opened the job.
     Opened(u64),
     /// A worker's name.
@@ -111,7 +111,7 @@ impl History {
         self.flush();
     }
 
-    pub(crate) fn add(&mut self, what: What) {
+    pub(crate) fn add(&mut self, what: EntryContent) {
         if self.backlog.len() < BACKLOG_BYTES_MAX {
             let line = serde_json::to_vec(&Entry {
                 at: wall_ms(),
@@ -169,7 +169,7 @@ impl History {
             self.begin_opening();
             self.finish_opening().await;
         }
-        self.add(What::Ended(how));
+        self.add(EntryContent::Ended(how));
         if let Some(delivery) = self.delivery.take()
             && let Err(error) = delivery.await
         {
@@ -281,7 +281,8 @@ pub(crate) fn lost_outputs(storage: &dyn Storage) -> Result<usize, Error> {
         return Ok(0);
     };
     let entries = entries(BufReader::new(file)).context("cannot read the history")?;
-    let is_loss = |entry: &&Entry| matches!(entry.what, What::Event(Event::OutputLost { .. }));
+    let is_loss =
+        |entry: &&Entry| matches!(entry.what, EntryContent::Event(Event::OutputLost { .. }));
     Ok(entries.iter().filter(is_loss).count())
 }
 
@@ -311,10 +312,10 @@ impl Entry {
 
     fn words(&self) -> String {
         match &self.what {
-            What::Opened(epoch) => format!("coordinator of epoch {epoch} begins"),
-            What::Named(worker, name) => format!("{worker} is {name}"),
-            What::Ended(how) => format!("the end: {how}"),
-            What::Event(event) => match event {
+            EntryContent::Opened(epoch) => format!("coordinator of epoch {epoch} begins"),
+            EntryContent::Named(worker, name) => format!("{worker} is {name}"),
+            EntryContent::Ended(how) => format!("the end: {how}"),
+            EntryContent::Event(event) => match event {
                 Event::Joined(worker) => format!("{worker} joined"),
                 Event::Lost(worker) => format!("{worker} is lost"),
                 Event::Benched(worker) => {

@@ -9,7 +9,7 @@ use stdx::Instant;
 use tokio::sync::mpsc;
 
 use crate::coordinator::driver::Input;
-use crate::coordinator::history::{History, What};
+use crate::coordinator::history::{EntryContent, History};
 use crate::coordinator::peer::Peer;
 use crate::coordinator::{publish, state};
 use crate::spec::{Details, JobSpec, State, Status};
@@ -29,7 +29,8 @@ impl Running {
     /// Adds a worker that is shared by this many running jobs.
     pub(crate) fn register(&mut self, peer: &Peer, now: Instant, jobs: usize) {
         let id = WorkerId(peer.hello.worker).to_string();
-        self.history.add(What::Named(id, peer.hello.name.clone()));
+        self.history
+            .add(EntryContent::Named(id, peer.hello.name.clone()));
         peer.register(&mut self.job, now, &self.spec.id, self.spec.format, jobs);
     }
 

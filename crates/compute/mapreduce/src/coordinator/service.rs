@@ -248,7 +248,10 @@ impl Coordinator for Service {
             let start = entries.first().map_or(0, |entry| entry.at);
             // `Reported` is only for the timeline: the attempt's end follows immediately.
             let told = |entry: &history::Entry| {
-                !matches!(entry.what, history::What::Event(Event::Reported { .. }))
+                !matches!(
+                    entry.what,
+                    history::EntryContent::Event(Event::Reported { .. })
+                )
             };
             for entry in entries.into_iter().filter(told) {
                 let text = entry.line(start);

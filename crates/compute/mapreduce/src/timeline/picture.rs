@@ -5,7 +5,7 @@ use std::fmt::{Arguments, Write as _};
 
 use mapreduce_core::{How, Purpose, Stage, WorkerId};
 
-use crate::coordinator::history::{Entry, What};
+use crate::coordinator::history::{Entry, EntryContent};
 use crate::timeline::{Bar, axis, bars, rows};
 
 const WIDTH: f64 = 1_200.0;
@@ -118,7 +118,7 @@ impl Picture {
 
     fn title(&mut self, entries: &[Entry], bars: &[Bar], workers: usize, millis: f64) {
         let ended = entries.iter().rev().find_map(|entry| match &entry.what {
-            What::Ended(words) => Some(words.as_str()),
+            EntryContent::Ended(words) => Some(words.as_str()),
             _ => None,
         });
         // The failure reason may span several lines, and is in the history.
@@ -247,7 +247,7 @@ pub(super) fn sorted_rows(
 
 pub(super) fn names(entries: &[Entry]) -> BTreeMap<WorkerId, &str> {
     let named = entries.iter().filter_map(|entry| match &entry.what {
-        What::Named(worker, name) => Some((worker, name)),
+        EntryContent::Named(worker, name) => Some((worker, name)),
         _ => None,
     });
     let number = |id: &str| u64::from_str_radix(id.strip_prefix('w')?, 16).ok();

@@ -194,8 +194,8 @@ impl Fetcher {
                 };
                 match tried {
                     Ok((extent, body)) => return Some(Delivery::Extent { map, extent, body }),
-                    Err(Trouble::Here(error)) => return Some(Delivery::Failed { map, error }),
-                    Err(Trouble::There(error)) => {
+                    Err(FetchFailure::Here(error)) => return Some(Delivery::Failed { map, error }),
+                    Err(FetchFailure::There(error)) => {
                         tracing::info!(map, %address, "cannot fetch: {}", error.line());
                         self.channels.forget(&address).await;
                         let news = FromAttempt::FetchFailed {
@@ -214,11 +214,19 @@ impl Fetcher {
         None
     }
 
-    async fn try_fetch(&self, source: &Source, address: &str) -> Result<(Extent, Kept), Trouble> {
+    async fn try_fetch(
+        &self,
+        source: &Source,
+        address: &str,
+    ) -> Result<(Extent, Kept), FetchFailure> {
         if source.worker == self.me {
             return self.open_own(source);
         }
-        let channel = self.channels.to(address).await.map_err(Trouble::There)?;
+        let channel = self
+            .channels
+            .to(address)
+            .await
+            .map_err(FetchFailure::There)?;
         let mut client =
             ShuffleClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
         let host_local = self.open_host_local(source, address);
@@ -233,11 +241,11 @@ impl Fetcher {
         let extent: Extent = first
             .ok_or_else(|| Error::new("the response is empty"))
             .and_then(|chunk| wire::decode(&chunk.extent))
-            .map_err(Trouble::There)?;
+            .map_err(FetchFailure::There)?;
         if extent.records != source.tally.records
             || extent.digest.to_u128() != source.tally.digest.0
         {
-            return Err(Trouble::There(Error::new(
+            return Err(FetchFailure::There(Error::new(
                 "its extent differs from the one the map reported",
             )));
         }
@@ -245,11 +253,11 @@ impl Fetcher {
             return Ok((extent, Kept::File(file, extent.offset)));
         }
         let mut spool = Spool::new(&extent, || self.dir.join(format!("fetch-{}", source.map)))
-            .map_err(Trouble::Here)?;
+            .map_err(FetchFailure::Here)?;
         while let Some(chunk) = with_timeout(chunks.message()).await? {
-            spool.write(&chunk.data).map_err(Trouble::Here)?;
+            spool.write(&chunk.data).map_err(FetchFailure::Here)?;
             if self.cancel.is_cancelled() {
-                return Err(Trouble::Here(Error::new("cancelled")));
+                return Err(FetchFailure::Here(Error::new("cancelled")));
             }
         }
         let body = spool.finish(&extent)?;
@@ -269,14 +277,14 @@ impl Fetcher {
     }
 
     /// Opens this worker's own output, without the network.
-    fn open_own(&self, source: &Source) -> Result<(Extent, Kept), Trouble> {
+    fn open_own(&self, source: &Source) -> Result<(Extent, Kept), FetchFailure> {
         let key = (self.job.clone(), source.attempt);
         match self.outputs.open(&key, self.partition) {
             Ok(Some((file, extent))) => Ok((extent, Kept::File(file, extent.offset))),
-            Ok(None) => Err(Trouble::There(Error::new(
+            Ok(None) => Err(FetchFailure::There(Error::new(
                 "this worker no longer has the map output",
             ))),
-            Err(error) => Err(Trouble::There(
+            Err(error) => Err(FetchFailure::There(
                 Error::new("cannot open the output").because(error),
             )),
         }
@@ -284,7 +292,7 @@ impl Fetcher {
 }
 
 /// The side on which a fetch failed.
-enum Trouble {
+enum FetchFailure {
     /// This worker.
     Here(Error),
     /// The remote worker or the network.
@@ -294,12 +302,12 @@ enum Trouble {
 /// Waits for a message for a bounded time.
 async fn with_timeout<T>(
     answer: impl Future<Output = Result<T, tonic::Status>>,
-) -> Result<T, Trouble> {
-    let late = |_| Trouble::There(Error::new("timed out"));
+) -> Result<T, FetchFailure> {
+    let late = |_| FetchFailure::There(Error::new("timed out"));
     timeout(limits::FETCH_TIMEOUT, answer)
         .await
         .map_err(late)?
-        .map_err(|status| Trouble::There(Error::new(status.message())))
+        .map_err(|status| FetchFailure::There(Error::new(status.message())))
 }
 
 /// The buffer of an extent that is being received.
@@ -339,8 +347,8 @@ impl Spool {
         Ok(())
     }
 
-    fn finish(self, extent: &Extent) -> Result<Kept, Trouble> {
-        let short = || Trouble::There(Error::new("the response has the wrong length"));
+    fn finish(self, extent: &Extent) -> Result<Kept, FetchFailure> {
+        let short = || FetchFailure::There(Error::new("the response has the wrong length"));
         match self {
             Self::Memory(bytes) if bytes.len() as u64 == extent.len => Ok(Kept::Memory(bytes)),
             Self::File(file, written) if written == extent.len => Ok(Kept::File(file, 0)),

@@ -19,13 +19,13 @@ const LAG_MAX: u64 = 1_000;
 
 /// A cluster and its leader.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Led {
+pub(crate) struct ClusterLeader {
     pub(crate) leader: u64,
     pub(crate) cluster: String,
 }
 
 /// Transfers leadership to the first node if possible. `None` if the leader is unknown.
-pub(crate) async fn lead_from_first(options: Result<Options>) -> Option<Led> {
+pub(crate) async fn lead_from_first(options: Result<Options>) -> Option<ClusterLeader> {
     match timeout(TIMEOUT, transfer(options)).await {
         Ok(Ok(led)) => led,
         Ok(Err(error)) => {
@@ -36,7 +36,7 @@ pub(crate) async fn lead_from_first(options: Result<Options>) -> Option<Led> {
     }
 }
 
-async fn transfer(options: Result<Options>) -> Result<Option<Led>> {
+async fn transfer(options: Result<Options>) -> Result<Option<ClusterLeader>> {
     let options = options?;
     let count = options.addresses.len();
     let client = Client::new(&Options {
@@ -55,7 +55,7 @@ async fn transfer(options: Result<Options>) -> Result<Option<Led>> {
         return Ok(None);
     };
     let led = |by| {
-        Some(Led {
+        Some(ClusterLeader {
             leader: by,
             cluster: leader.cluster_id.clone(),
         })

@@ -25,7 +25,7 @@ pub struct Watch {
     /// Identifies the cluster that `places` belong to; empty before the first answer.
     origin: Bytes,
     call: Option<(Target, Streaming<WatchResponse>)>,
-    gone: Gone,
+    gone: HistoryMisses,
     /// The last node had no leader. The timeout does not apply until one responds again.
     is_outage: bool,
     /// A node has responded.
@@ -34,7 +34,7 @@ pub struct Watch {
 
 /// The consecutive calls that lacked the needed history.
 #[derive(Debug, Default)]
-struct Gone {
+struct HistoryMisses {
     count: usize,
     /// The last one's error message.
     message: String,
@@ -43,7 +43,7 @@ struct Gone {
     has_response: bool,
 }
 
-impl Gone {
+impl HistoryMisses {
     /// Counts a call, and returns the length of the series.
     fn add(&mut self, message: &str) -> usize {
         if core::mem::take(&mut self.has_response) && self.message != message {
@@ -99,7 +99,7 @@ impl Client {
                 .collect(),
             origin: Bytes::new(),
             call: None,
-            gone: Gone::default(),
+            gone: HistoryMisses::default(),
             is_outage: false,
             is_running: false,
         }
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_response_ends_a_series_of_missing_history_unless_the_error_repeats() {
-        let mut gone = Gone::default();
+        let mut gone = HistoryMisses::default();
         assert_eq!([gone.add("before 7"), gone.add("before 9")], [1, 2]);
         for count in 1..=3 {
             gone.has_response = true;

@@ -12,7 +12,7 @@ use core::ops::Range;
 
 use super::head::Head;
 use super::keyspace::Map;
-use super::node::{Child, Node, NodeRef, Size, Spot, prefix_of};
+use super::node::{Child, EntryPosition, Node, NodeRef, Size, prefix_of};
 use super::pages::{Id, Pages, page_key};
 use crate::limits::PEEKED_PAGES_MAX;
 
@@ -67,7 +67,7 @@ pub(super) struct Hint {
     /// `None` for a stored page and for the root.
     pub(super) frame: Option<usize>,
     pub(super) size: Size,
-    pub(super) spot: Spot,
+    pub(super) spot: EntryPosition,
     /// Meaningless in a leaf.
     pub(super) child: Child,
 }
@@ -208,7 +208,7 @@ impl Lookahead {
     }
 
     fn search_node(&mut self, node: NodeRef<'_>, frame: Option<usize>, mut searches: Range<usize>) {
-        let (level, size, mut from) = (node.level(), node.size(), Spot::FIRST);
+        let (level, size, mut from) = (node.level(), node.size(), EntryPosition::FIRST);
         while let Some(first) = searches.next() {
             let key = |entry: u64| &self.keys[self.searches[number_in(entry)].key.clone()];
             let mut child = Child::default();

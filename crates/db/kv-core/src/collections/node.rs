@@ -58,7 +58,7 @@ pub(super) struct Child {
 
 /// An entry's position in its node, and its bytes there. A gap between entries has no bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Spot {
+pub(super) struct EntryPosition {
     pub(super) position: usize,
     start: usize,
     end: usize,
@@ -97,7 +97,7 @@ pub(super) enum Cut {
     Back,
 }
 
-impl Spot {
+impl EntryPosition {
     /// The gap before the first entry.
     pub(super) const FIRST: Self = Self::gap_at(0, FRONT);
 
@@ -297,14 +297,14 @@ impl<'n> NodeRef<'n> {
     }
 
     /// The entry at a position, or the gap at the end.
-    pub(super) fn spot(self, position: usize) -> Spot {
+    pub(super) fn spot(self, position: usize) -> EntryPosition {
         let position = position.min(self.count());
         let start = match position == self.count() {
             true => self.0.len(),
             false => self.skip(FRONT, position),
         };
         let end = self.skip(start, 1);
-        Spot {
+        EntryPosition {
             position,
             start,
             end,
@@ -312,18 +312,18 @@ impl<'n> NodeRef<'n> {
     }
 
     /// The key and value of an entry; `None` for a gap.
-    pub(super) fn entry_at(self, spot: Spot) -> Option<(&'n [u8], &'n [u8])> {
+    pub(super) fn entry_at(self, spot: EntryPosition) -> Option<(&'n [u8], &'n [u8])> {
         take_entry(&mut self.0.get(spot.start..spot.end)?)
     }
 
     /// The child in an entry of an inner node.
     #[inline]
-    pub(super) fn child_in(self, spot: Spot) -> Option<Child> {
+    pub(super) fn child_in(self, spot: EntryPosition) -> Option<Child> {
         Child::decode(self.entry_at(spot)?.1)
     }
 
     /// The entry that follows another, if any.
-    pub(super) fn spot_after(self, spot: Spot) -> Option<Spot> {
+    pub(super) fn spot_after(self, spot: EntryPosition) -> Option<EntryPosition> {
         let before = self.0.get(spot.end..)?;
         let mut rest = before;
         take_entry(&mut rest)?;
@@ -333,7 +333,7 @@ impl<'n> NodeRef<'n> {
     /// The key of its entry in its parent.
     #[inline]
     fn separator(self) -> &'n [u8] {
-        let first = self.key_after(Spot::FIRST).unwrap_or_default();
+        let first = self.key_after(EntryPosition::FIRST).unwrap_or_default();
         &first[..first.len().min(SEPARATOR_BYTES_MAX)]
     }
 
@@ -344,23 +344,23 @@ impl<'n> NodeRef<'n> {
 
     /// The key of the entry that follows another, if any.
     #[inline]
-    pub(super) fn key_after(self, spot: Spot) -> Option<&'n [u8]> {
+    pub(super) fn key_after(self, spot: EntryPosition) -> Option<&'n [u8]> {
         Some(take_entry(&mut self.0.get(spot.end..)?)?.0)
     }
 
     /// The number of elements below an entry of an inner node.
     #[inline]
-    pub(super) fn len_in(self, spot: Spot) -> u64 {
+    pub(super) fn len_in(self, spot: EntryPosition) -> u64 {
         Child::decode_len(&self.0[..spot.end])
     }
 
     #[expect(clippy::inline_always, reason = "a call costs as much as its body")]
     #[inline(always)]
-    pub(super) fn child_after(self, gap: Spot) -> Option<(Spot, Child)> {
+    pub(super) fn child_after(self, gap: EntryPosition) -> Option<(EntryPosition, Child)> {
         let mut rest = self.0.get(gap.start..)?;
         let child = Child::decode(take_entry(&mut rest)?.1)?;
         let end = self.0.len() - rest.len();
-        Some((Spot { end, ..gap }, child))
+        Some((EntryPosition { end, ..gap }, child))
     }
 
     /// Visits the key and the offset of each entry.
@@ -374,7 +374,7 @@ impl<'n> NodeRef<'n> {
     }
 
     /// The child that has a rank, or else the last, and the rank within that child.
-    pub(super) fn child_at(self, mut rank: u64) -> Option<(Spot, Child, u64)> {
+    pub(super) fn child_at(self, mut rank: u64) -> Option<(EntryPosition, Child, u64)> {
         let (mut rest, mut position) = (self.body(), 0);
         loop {
             let before = rest;
@@ -389,8 +389,8 @@ impl<'n> NodeRef<'n> {
     }
 
     /// The spot from one suffix of the node to another.
-    const fn spot_between(self, position: usize, from: &[u8], to: &[u8]) -> Spot {
-        Spot {
+    const fn spot_between(self, position: usize, from: &[u8], to: &[u8]) -> EntryPosition {
+        EntryPosition {
             position,
             start: self.0.len() - from.len(),
             end: self.0.len() - to.len(),
@@ -473,14 +473,14 @@ impl Node {
         self.1.get().is_marked
     }
 
-    /// Applies a result of [`Spot::lowest_digit`].
+    /// Applies a result of [`EntryPosition::lowest_digit`].
     #[inline]
     pub(super) fn set_byte(&mut self, (offset, byte): (usize, u8)) {
         self.0[offset] = byte;
     }
 
     /// The last entry of an inner node.
-    pub(super) fn last_child(&self) -> Option<(Spot, Child)> {
+    pub(super) fn last_child(&self) -> Option<(EntryPosition, Child)> {
         let (node, position) = (self.view(), self.view().count().checked_sub(1)?);
         let mut layout = self.1.get();
         if layout.last == 0 {
@@ -494,7 +494,7 @@ impl Node {
     }
 
     /// Removes the entries at some positions, and returns the gap that they leave.
-    pub(super) fn remove(&mut self, positions: Range<usize>) -> Spot {
+    pub(super) fn remove(&mut self, positions: Range<usize>) -> EntryPosition {
         let (node, gap) = (self.view(), self.view().spot(positions.start).gap());
         let count = node.count();
         let removed = positions.end.min(count).saturating_sub(gap.position);
@@ -522,7 +522,7 @@ impl Node {
     }
 
     /// Replaces an entry or a gap by at most one entry.
-    pub(super) fn replace(&mut self, spot: Spot, entry: Option<(&[u8], &[u8])>) {
+    pub(super) fn replace(&mut self, spot: EntryPosition, entry: Option<(&[u8], &[u8])>) {
         let count = self.view().count() + usize::from(entry.is_some());
         self.set_count(count.saturating_sub(usize::from(!spot.is_empty())));
         let Some((key, value)) = entry else {
@@ -547,13 +547,13 @@ impl Node {
     }
 
     /// Replaces an entry or a gap by the entry for a child.
-    pub(super) fn set_child(&mut self, spot: Spot, child: Child, node: NodeRef<'_>) {
+    pub(super) fn set_child(&mut self, spot: EntryPosition, child: Child, node: NodeRef<'_>) {
         self.replace(spot, Some((node.separator(), child.encode().bytes())));
     }
 
     /// Updates the separator of a child in place. Returns false if its length has changed.
     #[inline]
-    pub(super) fn replace_separator(&mut self, spot: Spot, child: NodeRef<'_>) -> bool {
+    pub(super) fn replace_separator(&mut self, spot: EntryPosition, child: NodeRef<'_>) -> bool {
         let new = child.separator();
         let old = match &mut self.0[spot.range()] {
             [len, 0..0x80, rest @ ..] if usize::from(*len) == new.len() => &mut rest[..new.len()],
@@ -566,7 +566,7 @@ impl Node {
     }
 
     /// Updates the entry of a child whose first key is unchanged.
-    pub(super) fn recount(&mut self, spot: Spot, child: Child) {
+    pub(super) fn recount(&mut self, spot: EntryPosition, child: Child) {
         let value = child.encode();
         let (separator, old) = take_entry(&mut &self.0[spot.start..spot.end]).unwrap_or_default();
         if old.len() == value.len {

@@ -382,7 +382,7 @@ impl ReplicaHandle {
         }
         if members().is_voter(node) || self.transport.knows_store(node) {
             tracing::warn!("{node} can't read its data: it rejoins as a learner");
-            // The node rejoins at once, and rejoins its other groups by itself: see `renewing.rs`.
+            // The node rejoins at once, and rejoins its other groups by itself: see `resync.rs`.
             self.dismiss(node).await?;
         }
         if !members().contains(node) {

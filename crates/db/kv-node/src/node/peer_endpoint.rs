@@ -25,7 +25,7 @@ use crate::trace::Record;
 use crate::transport::frame::{FrameError, ItemReader, Kind};
 use crate::transport::received::Received;
 use crate::transport::submission::{Submission, fit_into_frame};
-use crate::transport::{Asked, Owner, Transport, WeakTransport};
+use crate::transport::{Owner, PeerRequest, Transport, WeakTransport};
 
 /// The node as its transport sees it.
 pub(crate) struct PeerEndpoint {
@@ -184,7 +184,7 @@ impl Owner for PeerEndpoint {
 
     fn asked(
         &self,
-        asked: Asked,
+        asked: PeerRequest,
     ) -> Pin<Box<dyn Future<Output = Result<(), AdminError>> + Send + '_>> {
         Box::pin(async move {
             let transport = self.transport();
@@ -196,7 +196,7 @@ impl Owner for PeerEndpoint {
             let members = || self.replica.published.snapshot().membership;
             // The entry that added a learner may be left from a deposed leader. A node that relied
             // on it would wait forever.
-            if let Asked::Join { node, .. } = asked
+            if let PeerRequest::Join { node, .. } = asked
                 && members().contains(node)
                 && !members().is_voter(node)
                 && handle.read_barrier().await.is_err()
@@ -206,14 +206,14 @@ impl Owner for PeerEndpoint {
             }
             let members = members();
             match asked {
-                Asked::Join { node, .. } if node == handle.node().identity.node => {
+                PeerRequest::Join { node, .. } if node == handle.node().identity.node => {
                     let reason =
                         format!("{node} is this member: give the new node another --node-id");
                     Err(AdminError::Refused {
                         reason: reason.into(),
                     })
                 }
-                Asked::Join { node, address } => {
+                PeerRequest::Join { node, address } => {
                     let result = if members.contains(node) && handle.transport.knows_store(node) {
                         let reason = format!(
                             "{node} is a member already, with another data directory: choose another \
@@ -236,10 +236,10 @@ impl Owner for PeerEndpoint {
                     }
                     result
                 }
-                Asked::Replace { node, address } => handle.replace(node, &address).await,
-                Asked::Home { node, zone } => handle.set_home(node, zone).await,
-                Asked::Promote { node } if members.voters.contains(&node) => Ok(()),
-                Asked::Promote { node } => handle.promote(node).await,
+                PeerRequest::Replace { node, address } => handle.replace(node, &address).await,
+                PeerRequest::Home { node, zone } => handle.set_home(node, zone).await,
+                PeerRequest::Promote { node } if members.voters.contains(&node) => Ok(()),
+                PeerRequest::Promote { node } => handle.promote(node).await,
             }
         })
     }

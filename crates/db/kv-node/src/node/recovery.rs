@@ -17,7 +17,7 @@ use crate::ids::HOME_GROUP;
 use crate::log_entry::{KIND_MEMBERSHIP, decode_entry, encode_base};
 use crate::log_lines::LogLines;
 use crate::node::left::{self, Memory};
-use crate::node::{hosting, renewing};
+use crate::node::{hosting, resync};
 use crate::snapshot;
 use crate::transport::Identity;
 
@@ -79,7 +79,7 @@ pub(crate) fn recover(
     check_none_is_missing(data.path(), groups.keys())?;
     let mut hosted = vec![(HOME_GROUP, voters.to_vec())];
     let mut others = hosting::on_disk(data.path())?;
-    others.retain(|(group, _)| !renewing::is_lost(&group_dir(data.path(), *group)));
+    others.retain(|(group, _)| !resync::is_lost(&group_dir(data.path(), *group)));
     hosted.extend(others);
     let ids: Vec<_> = hosted.iter().map(|(group, _)| *group).collect();
     let engines = start_engines(config, data.path(), &ids)?;
@@ -148,7 +148,7 @@ fn check_none_is_missing<'g>(
 ) -> Result<(), StartError> {
     for &group in logged.filter(|group| **group != HOME_GROUP) {
         let dir = group_dir(data_dir, group);
-        if !hosting::is_hosted(&dir) && !left::is_left(&dir) && !renewing::is_lost(&dir) {
+        if !hosting::is_hosted(&dir) && !left::is_left(&dir) && !resync::is_lost(&dir) {
             let reason = "it or its GROUP file is missing, although the log has records of this \
                           group; put it back, or replace the node (`kontiki member replace`)";
             return Err(StartError::Io {

@@ -31,7 +31,7 @@ use crate::node::join::ask_in_turn;
 use crate::node::left::{self, Memory};
 use crate::node::recovery::{begin_log, open_engine};
 use crate::node::shared::Shared;
-use crate::node::{hosting, renewing};
+use crate::node::{hosting, resync};
 use crate::snapshot;
 use crate::transport::{self, Book, Identity};
 
@@ -144,7 +144,7 @@ pub(crate) fn put_aside(
         let given_up = match group {
             // The peers have just removed this node from it, together with the home group.
             CONTROLLER => left::give_up(&dir, Memory::read(&dir).unwrap_or_default()),
-            _ => renewing::lose(&dir),
+            _ => resync::lose(&dir),
         };
         given_up.map_err(failed)?;
     }

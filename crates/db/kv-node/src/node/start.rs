@@ -25,9 +25,9 @@ use crate::features::{Features, Levels};
 use crate::ids::HOME_GROUP;
 use crate::node::checkpointer::{CheckpointThread, Checkpointer};
 use crate::node::disk_watch::DiskCalls;
-use crate::node::entrance::OtherGrpc;
 use crate::node::full_disk::FullDisk;
 use crate::node::group::Group;
+use crate::node::grpc_queue::OtherGrpc;
 use crate::node::handle::ReplicaHandle;
 use crate::node::hosting::assemble;
 use crate::node::inbox::{Inbox, Limits};
@@ -36,10 +36,10 @@ use crate::node::links_thread;
 use crate::node::log_writer::{LogQueue, LogWriter, Room};
 use crate::node::peer_endpoint::PeerEndpoint;
 use crate::node::recovery::{Recovery, recover};
-use crate::node::renewing;
 use crate::node::repair::identity_of;
 use crate::node::replica::Replicas;
 use crate::node::reports::Reports;
+use crate::node::resync;
 use crate::node::runner::{Queues, Runner, Running, spawn};
 use crate::node::shared::Shared;
 use crate::node::staleness::reads::keep_fresh;
@@ -53,8 +53,8 @@ use crate::node::zones::declare_home;
 use crate::node::{Node, fetcher, repair};
 use crate::push::hub::Hub;
 use crate::push::{bus, feed};
+use crate::shards::maintenance::tend_groups;
 use crate::shards::state::Shards;
-use crate::shards::tend::tend_groups;
 use crate::snapshot::{self, SnapshotThread};
 use crate::trace::Trace;
 use crate::transport::{
@@ -607,7 +607,7 @@ async fn promote_when_ready(
         }
     }
     // The node counts as joining until then, so that a restart resumes here.
-    renewing::all_renewed(&handle.node().config.data_dir).await;
+    resync::all_renewed(&handle.node().config.data_dir).await;
     let Some(runner) = runner.upgrade() else {
         return;
     };

@@ -1,8 +1,8 @@
 //! The controller, group 0, which stores the configurations: its bootstrap, and reads of its
 //! records.
 //!
-//! A cluster with one group has no controller. The first configuration change writes a *charter*
-//! into the home group (group 1), and every node that applies it joins group 0:
+//! A cluster with one group has no controller. The first configuration change writes its initial
+//! voters into the home group (group 1), and every node that applies this record joins group 0:
 //!
 //! ```text
 //! shards/controller    kontiki-controller 1 | a line per founder: its id and its directory id
@@ -27,7 +27,7 @@ use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::PERIOD;
 use crate::shards::state::RECORD;
 
-pub(super) const CHARTER: &[u8] = b"shards/controller";
+pub(super) const INITIAL_VOTERS: &[u8] = b"shards/controller";
 
 const FIRST_LINE: &str = "kontiki-controller 1";
 
@@ -36,9 +36,9 @@ const ANY_STORE: u64 = 0;
 
 /// The initial voters of group 0, each with its directory id.
 #[derive(Debug, Eq, PartialEq)]
-struct Charter(Vec<(NodeId, u64)>);
+struct InitialVoters(Vec<(NodeId, u64)>);
 
-impl Charter {
+impl InitialVoters {
     fn to_text(&self) -> String {
         let lines = self.0.iter();
         let lines = lines.map(|(node, store)| format!("{} {store:016x}\n", node.get()));
@@ -77,17 +77,17 @@ pub(super) async fn take_part(home: &ReplicaHandle) -> ReplicaHandle {
 }
 
 async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
-    let charter = || home.view().system().get(CHARTER).cloned();
-    if charter().is_none() {
+    let initial_voters = || home.view().system().get(INITIAL_VOTERS).cloned();
+    if initial_voters().is_none() {
         home.wait_ready().await;
         let founded = home.found_controller().await;
         founded.map_err(|error| describe(&error))?;
     }
-    let charter = charter().and_then(|record| Charter::parse(&record.value));
-    let charter =
-        charter.ok_or("cannot decode its list of founding members: use a newer release")?;
+    let initial_voters = initial_voters().and_then(|record| InitialVoters::parse(&record.value));
+    let initial_voters =
+        initial_voters.ok_or("cannot decode its list of founding members: use a newer release")?;
     let own = home.node().identity;
-    let voters = charter.first_members(own.node, own.store);
+    let voters = initial_voters.first_members(own.node, own.store);
     let hosted = home.host(CONTROLLER, voters).await;
     hosted.map_err(|error| describe(&error))?;
     home.node().shards.news.send_replace(());
@@ -109,12 +109,14 @@ pub(super) async fn tidy(home: &ReplicaHandle) -> Result<(), ShardError> {
 
 /// The sharding records that an earlier release wrote into the home group.
 fn inherited(home: &SystemRecords) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let records = home.list(RECORD).filter(|(name, _)| **name != CHARTER);
+    let records = home
+        .list(RECORD)
+        .filter(|(name, _)| **name != INITIAL_VOTERS);
     records.map(|(name, record)| (&name[..], &record.value[..]))
 }
 
 impl ReplicaHandle {
-    /// Writes the charter, unless there is one. It is applied at this node on return.
+    /// Writes the initial voters, unless they exist. This node has applied the record on return.
     pub(super) async fn found_controller(&self) -> Result<(), ShardError> {
         let home = self.home()?;
         home.read_barrier().await?;
@@ -125,10 +127,10 @@ impl ReplicaHandle {
         };
         let members = home.replica.published.snapshot().membership;
         let founders = members.voters.iter().map(|node| (*node, store_of(*node)));
-        let charter = Charter(founders.collect()).to_text();
+        let initial_voters = InitialVoters(founders.collect()).to_text();
         let change = SystemChange {
-            expected: vec![(CHARTER, 0)],
-            writes: vec![(CHARTER, Some(charter.as_bytes()))],
+            expected: vec![(INITIAL_VOTERS, 0)],
+            writes: vec![(INITIAL_VOTERS, Some(initial_voters.as_bytes()))],
         };
         self.change_records(HOME_GROUP, change).await?;
         Ok(home.read_barrier().await?)
@@ -219,19 +221,19 @@ mod tests {
     #[test]
     fn only_who_still_has_its_directory_is_a_founder() {
         let all = [1, 2, 3].map(NodeId::new);
-        let charter = Charter(all.into_iter().zip([0xa, 0xb, ANY_STORE]).collect());
-        let charter = Charter::parse(charter.to_text().as_bytes()).unwrap();
+        let initial_voters = InitialVoters(all.into_iter().zip([0xa, 0xb, ANY_STORE]).collect());
+        let initial_voters = InitialVoters::parse(initial_voters.to_text().as_bytes()).unwrap();
         for (node, store, is_founder) in [
             (1, 0xa, true),
             (1, 0xb, false),
             (3, 0xc, true),
             (4, 0xa, false),
         ] {
-            let members = charter.first_members(NodeId::new(node), store);
+            let members = initial_voters.first_members(NodeId::new(node), store);
             assert_eq!(members, if is_founder { &all[..] } else { &[] });
         }
         for other in ["", "kontiki-controller 2\n", "kontiki-controller 1\n1\n"] {
-            assert_eq!(Charter::parse(other.as_bytes()), None, "{other}");
+            assert_eq!(InitialVoters::parse(other.as_bytes()), None, "{other}");
         }
     }
 }

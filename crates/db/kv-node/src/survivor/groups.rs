@@ -25,7 +25,7 @@ use crate::snapshot::pending_installation;
 const KEPT_MS: u64 = 60_000;
 
 /// A group's surviving state.
-struct Left {
+struct SurvivingGroup {
     group: GroupId,
     /// The node that it comes from.
     node: NodeId,
@@ -109,7 +109,7 @@ pub(super) fn revive(
 
 /// The state taken from one survivor.
 struct Taken {
-    groups: Vec<Left>,
+    groups: Vec<SurvivingGroup>,
     damage: Option<CorruptError>,
     /// The known commit index of the home group.
     committed: LogIndex,
@@ -147,7 +147,7 @@ fn take(survivor: &Survivor, dir: &Path, groups: &[GroupId]) -> Result<Taken, Su
             damage = damage.or(ended);
         }
         let node = survivor.node();
-        taken.groups.push(Left {
+        taken.groups.push(SurvivingGroup {
             group,
             node,
             engine,
@@ -196,15 +196,15 @@ fn run_after(
 }
 
 /// For each group, the slots for which it has the latest state.
-fn divide(groups: &[Left]) -> Vec<SlotSet> {
+fn divide(groups: &[SurvivingGroup]) -> Vec<SlotSet> {
     let views: Vec<_> = groups.iter().map(|left| left.engine.view()).collect();
     let machines: Vec<_> = views.iter().map(ReadView::machine).collect();
     StateMachine::divide(&machines)
 }
 
 /// Assigns every slot to the group that has its latest state.
-fn settle(groups: &[Left]) -> Result<(), SurvivorError> {
-    for Left { group, engine, .. } in groups {
+fn settle(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
+    for SurvivingGroup { group, engine, .. } in groups {
         let view = engine.view();
         if view.is_restoring() {
             return Err(SurvivorError::Restoring);
@@ -237,7 +237,7 @@ fn settle(groups: &[Left]) -> Result<(), SurvivorError> {
 }
 
 /// A group that owns some slots, and has no keys.
-fn empty_group(dir: &Path, slots: SlotSet) -> Result<Left, SurvivorError> {
+fn empty_group(dir: &Path, slots: SlotSet) -> Result<SurvivingGroup, SurvivorError> {
     let group = GroupId::new(u64::from(u32::MAX));
     make_dir(dir)?;
     let engine = open(&dir.join("engine"), group)?;
@@ -250,7 +250,7 @@ fn empty_group(dir: &Path, slots: SlotSet) -> Result<Left, SurvivorError> {
         shift(&engine, 1, step)?;
     }
     let node = NodeId::new(0);
-    Ok(Left {
+    Ok(SurvivingGroup {
         group,
         node,
         engine,
@@ -264,9 +264,9 @@ fn shift(engine: &FjallEngine, id: u64, step: ShiftStep<'_>) -> Result<(), Survi
 }
 
 /// Resolves prepared cross-shard transactions: they commit if that was decided.
-fn decide(groups: &[Left]) -> Result<(), SurvivorError> {
+fn decide(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
     let divided = divide(groups);
-    for Left { engine, .. } in groups {
+    for SurvivingGroup { engine, .. } in groups {
         let parts = engine.view().parts_older_than(0);
         for part in parts {
             let id = &*part.id;
@@ -295,8 +295,8 @@ fn decide(groups: &[Left]) -> Result<(), SurvivorError> {
 
 /// Advances all groups to the date of the latest. An idle group's time stands still, and [`Union`]
 /// keeps each key's remaining time to live, which is right only for a single instant.
-fn align(groups: &[Left]) -> Result<(), SurvivorError> {
-    let date_ms = |left: &Left| {
+fn align(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
+    let date_ms = |left: &SurvivingGroup| {
         let time = left.engine.view().time();
         time.date_of(time.now_ms())
     };
@@ -309,7 +309,7 @@ fn align(groups: &[Left]) -> Result<(), SurvivorError> {
 
 /// Installs the union of all groups in an engine. Returns its last index and term.
 fn unite(
-    groups: &[Left],
+    groups: &[SurvivingGroup],
     engine: &FjallEngine,
     dir: &Path,
 ) -> Result<(LogIndex, Term), SurvivorError> {
@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     /// A group with the slots of these keys, and a group with all others.
-    fn two_groups(dir: &Path, keys: &[&[u8]]) -> [Left; 2] {
+    fn two_groups(dir: &Path, keys: &[&[u8]]) -> [SurvivingGroup; 2] {
         let some: SlotSet = keys.iter().map(|key| hash_slot(key)).collect();
         let mut others = SlotSet::all();
         others.remove(&some);

@@ -20,7 +20,7 @@ use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_levels, put_text, take_levels,
     take_text, take_u8, take_u64,
 };
-use crate::transport::peers::{Asked, Transport};
+use crate::transport::peers::{PeerRequest, Transport};
 use crate::transport::{Book, Identity};
 
 /// The timeout for one member's response. A membership change needs a round of replication.
@@ -190,25 +190,33 @@ pub(crate) async fn answer_ask(
         JOIN => match features.admit(node, advertised.supported) {
             Ok(()) => {
                 let address = text;
-                transport.owner().asked(Asked::Join { node, address }).await
+                transport
+                    .owner()
+                    .asked(PeerRequest::Join { node, address })
+                    .await
             }
             Err(reason) => Err(AdminError::Refused {
                 reason: reason.into(),
             }),
         },
-        PROMOTE if cluster == own_cluster => transport.owner().asked(Asked::Promote { node }).await,
+        PROMOTE if cluster == own_cluster => {
+            transport.owner().asked(PeerRequest::Promote { node }).await
+        }
         REPLACE if cluster == own_cluster && is_replaced => Err(AdminError::Refused {
             reason: format!("{node} now has a different data directory").into(),
         }),
         REPLACE if cluster == own_cluster => {
             let address = text;
-            let asked = Asked::Replace { node, address };
+            let asked = PeerRequest::Replace { node, address };
             transport.owner().asked(asked).await
         }
         HOME if cluster == own_cluster => {
             let malformed = |_| FrameError::Malformed { what: "a zone" };
             let zone = text.parse().map_err(malformed)?;
-            transport.owner().asked(Asked::Home { node, zone }).await
+            transport
+                .owner()
+                .asked(PeerRequest::Home { node, zone })
+                .await
         }
         PROMOTE | HOME | REPLACE => Err(AdminError::Refused {
             reason: "this is another cluster".into(),

@@ -43,7 +43,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// A request from another node, which may not be a member yet.
 #[derive(Clone, Debug)]
-pub(crate) enum Asked {
+pub(crate) enum PeerRequest {
     /// To join as a learner.
     Join { node: NodeId, address: Box<str> },
     /// To be promoted to voter.
@@ -84,7 +84,7 @@ pub(crate) trait Owner: Send + Sync {
     /// Handles another node's request.
     fn asked(
         &self,
-        asked: Asked,
+        asked: PeerRequest,
     ) -> Pin<Box<dyn Future<Output = Result<(), AdminError>> + Send + '_>>;
 }
 

@@ -74,7 +74,7 @@ fn select(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
 }
 
 /// The arguments of `HELLO`.
-pub(crate) struct HelloWords<'a> {
+pub(crate) struct HelloArgs<'a> {
     protocol: Protocol,
     name: Option<&'a [u8]>,
     pub(crate) credentials: Option<(&'a [u8], &'a [u8])>,
@@ -84,8 +84,8 @@ pub(crate) struct HelloWords<'a> {
 pub(crate) fn hello_words(
     words: &[Vec<u8>],
     present: Protocol,
-) -> Result<HelloWords<'_>, CommandError> {
-    let mut hello = HelloWords {
+) -> Result<HelloArgs<'_>, CommandError> {
+    let mut hello = HelloArgs {
         protocol: present,
         name: None,
         credentials: None,
@@ -121,7 +121,7 @@ pub(crate) fn hello_words(
 }
 
 /// Answers `HELLO`, after authentication.
-pub(crate) fn hello(session: &mut Session<'_>, words: &HelloWords<'_>, out: &mut Encoder<'_>) {
+pub(crate) fn hello(session: &mut Session<'_>, words: &HelloArgs<'_>, out: &mut Encoder<'_>) {
     let protocol = words.protocol;
     if let Some(name) = words.name {
         session.client.labels.lock().name = name.to_vec();

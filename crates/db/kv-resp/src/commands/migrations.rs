@@ -22,7 +22,7 @@ enum Value {
 type Fields = Vec<(&'static str, Value)>;
 
 /// Slots that migrate from one group to another.
-struct Way {
+struct SlotMigration {
     from: GroupId,
     to: GroupId,
     slots: SlotSet,
@@ -30,23 +30,25 @@ struct Way {
     departure: Departure,
 }
 
-fn ways(session: &Session<'_>, configuration: &Configuration) -> Vec<Way> {
+fn migrations(session: &Session<'_>, configuration: &Configuration) -> Vec<SlotMigration> {
     let departures = session.frontend.handle.monitor().departures(configuration);
-    let mut ways = BTreeMap::<_, Vec<u16>>::new();
+    let mut migrations = BTreeMap::<_, Vec<u16>>::new();
     for slot in configuration.unsettled().iter() {
         let way = (configuration.holder(slot), configuration.wanted(slot));
-        ways.entry(way).or_default().push(slot);
+        migrations.entry(way).or_default().push(slot);
     }
-    let ways = ways.into_iter().map(|((from, to), slots)| Way {
-        from,
-        to,
-        slots: slots.into_iter().collect(),
-        departure: departures.get(&from).copied().unwrap_or_default(),
-    });
-    ways.collect()
+    let migrations = migrations
+        .into_iter()
+        .map(|((from, to), slots)| SlotMigration {
+            from,
+            to,
+            slots: slots.into_iter().collect(),
+            departure: departures.get(&from).copied().unwrap_or_default(),
+        });
+    migrations.collect()
 }
 
-impl Way {
+impl SlotMigration {
     /// The leaders of the source and the target, and the operation from this node's side.
     fn ends(&self, session: &Session<'_>) -> (String, String, &'static str) {
         let handle = &session.frontend.handle;
@@ -152,8 +154,9 @@ pub(super) fn slot_migrations(
     let known = session.frontend.handle.monitor().known_shards();
     let tasks = known.map_or_else(Vec::new, |known| {
         let name = task(known.configuration.number);
-        let ways = ways(session, &known.configuration).into_iter();
-        ways.map(|way| way.in_valkeys_words(session, &name))
+        let migrations = migrations(session, &known.configuration).into_iter();
+        migrations
+            .map(|way| way.in_valkeys_words(session, &name))
             .collect()
     });
     write(out, tasks);
@@ -170,8 +173,10 @@ pub(crate) fn migration_status(
     let known = handle.monitor().known_shards();
     let mut tasks = known.map_or_else(Vec::new, |known| {
         let name = task(known.configuration.number);
-        let ways = ways(session, &known.configuration).into_iter();
-        ways.map(|way| way.in_redis_words(session, &name)).collect()
+        let migrations = migrations(session, &known.configuration).into_iter();
+        migrations
+            .map(|way| way.in_redis_words(session, &name))
+            .collect()
     });
     if tasks.is_empty() {
         // A client that polls a task by id is waiting to see it completed.

@@ -6,8 +6,8 @@ use kv_core::{AppendReturning, Batch, Command, Reply, Returning, hash_slot};
 use stdx::GroupId;
 
 use super::{Order, Router};
-use crate::across::is_moving;
 use crate::configuration::{Configuration, HOME};
+use crate::cross_shard::is_moving;
 
 /// The most commands, and bytes of values, in one bundle.
 const BUNDLE_COMMANDS_MAX: usize = 4_096;

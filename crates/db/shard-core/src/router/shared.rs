@@ -9,8 +9,8 @@ use stdx::GroupId;
 
 use super::plan::multi_put_bytes;
 use super::{NOT_RUN, Router};
-use crate::across::{is_moving, run_shared};
 use crate::configuration::Configuration;
+use crate::cross_shard::{is_moving, run_shared};
 
 /// The groups of a batch's keys, in order, if it may share a transaction with others.
 #[must_use]

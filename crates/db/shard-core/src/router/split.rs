@@ -9,7 +9,7 @@ use stdx::GroupId;
 
 use super::plan::group_of_single_key;
 use super::{Answer, Item, Order, Router};
-use crate::across::is_moving;
+use crate::cross_shard::is_moving;
 use crate::join::join_all;
 
 /// A batch whose commands each have one key.

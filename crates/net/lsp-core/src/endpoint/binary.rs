@@ -13,7 +13,7 @@ use crate::endpoint::{Endpoint, Handle};
 use crate::keys::{KEY_BYTES, PublicKey, Random, SecretKey, Seed};
 use crate::message::{ConnId, Message, SeqNum};
 use crate::v2::connection::{self, Arrived};
-use crate::v2::cookie::Oven;
+use crate::v2::cookie::CookieIssuer;
 use crate::v2::crypto;
 use crate::v2::packet::{self, Offer, Packet, PathId};
 use crate::v2::state::State;
@@ -30,7 +30,7 @@ pub(super) struct Binary {
     serves: bool,
     secret: SecretKey,
     reset_key: [u8; KEY_BYTES],
-    oven: Oven,
+    oven: CookieIssuer,
     random: Random,
     /// Connections by local path id.
     paths: BTreeMap<PathId, Handle>,
@@ -54,7 +54,7 @@ impl Binary {
             serves,
             reset_key: crypto::derive(secret.as_bytes(), b"LSP2 reset"),
             secret,
-            oven: Oven::new(random.key()),
+            oven: CookieIssuer::new(random.key()),
             random,
             paths: BTreeMap::new(),
             offers: BTreeMap::new(),

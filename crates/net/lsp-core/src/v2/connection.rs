@@ -1,11 +1,11 @@
 //! One connection of version 2, seen from one side.
 //!
-//! This file has the state and the timers. The submodules handle incoming packets ([`arriving`]),
-//! outgoing ones ([`leaving`]), the application's calls ([`serving`]) and migration ([`moving`]).
+//! This file has the state and the timers. The submodules handle incoming packets ([`incoming`]),
+//! outgoing ones ([`outgoing`]), the application's calls ([`serving`]) and [`migration`].
 
-mod arriving;
-mod leaving;
-mod moving;
+mod incoming;
+mod migration;
+mod outgoing;
 mod serving;
 #[cfg(test)]
 mod transitions;
@@ -23,7 +23,7 @@ use crate::epoch::{EpochClock, Tick};
 use crate::message::{ConnId, SeqNum};
 use crate::recovery::Path;
 use crate::v2::acks::Received;
-use crate::v2::connection::moving::Candidate;
+use crate::v2::connection::migration::Candidate;
 use crate::v2::crypto::{Opener, Sealer};
 use crate::v2::mtu::MtuSearch;
 use crate::v2::noise::Initiator;
@@ -33,7 +33,7 @@ use crate::v2::recovery::{Flight, Recovery};
 use crate::v2::send_stream::SendStream;
 use crate::v2::state::{State, Trigger};
 
-pub(crate) use self::arriving::{Arrived, accept};
+pub(crate) use self::incoming::{Arrived, accept};
 
 /// The limit on transmissions of a close frame.
 const CLOSES_MAX: u32 = 4;
@@ -193,12 +193,12 @@ impl Connection {
         if self.state.is_over() {
             return;
         }
-        let mut fate = Fate::default();
+        let mut retransmits = Retransmits::default();
         let (send, mtu) = (&mut self.send, &mut self.mtu);
         self.stats.losses += self
             .recovery
-            .on_timeout(now, |flight| fate.lose(now, flight, send, mtu));
-        self.suffer(fate);
+            .on_timeout(now, |flight| retransmits.lose(now, flight, send, mtu));
+        self.reschedule(retransmits);
         self.tend_candidate(now);
     }
 
@@ -226,16 +226,16 @@ impl Connection {
     }
 
     /// Reschedules the control frames of lost packets.
-    fn suffer(&mut self, fate: Fate) {
-        self.due.limit |= fate.limit;
-        if fate.close && self.state == State::Closing {
+    fn reschedule(&mut self, retransmits: Retransmits) {
+        self.due.limit |= retransmits.limit;
+        if retransmits.close && self.state == State::Closing {
             if self.closes >= CLOSES_MAX {
                 self.shift(Trigger::Told);
             } else {
                 self.due.close = true;
             }
         }
-        if fate.nothing_else {
+        if retransmits.nothing_else {
             self.due.ping = true;
         }
     }
@@ -400,14 +400,14 @@ impl Connection {
 
 /// The control frames to resend, accumulated over several lost packets.
 #[derive(Clone, Copy, Debug, Default)]
-struct Fate {
+struct Retransmits {
     limit: bool,
     close: bool,
     /// A lost packet carried no retransmittable frame.
     nothing_else: bool,
 }
 
-impl Fate {
+impl Retransmits {
     fn lose(&mut self, now: Instant, flight: &Flight, send: &mut SendStream, mtu: &mut MtuSearch) {
         if flight.probe {
             mtu.on_probe_lost(now, flight.bytes);

@@ -20,9 +20,9 @@ const NONCE_BYTES: usize = 12;
 const COOKIE_BYTES: usize = NONCE_BYTES + 8 + TAG_BYTES;
 
 /// Issues and verifies cookies.
-pub(crate) struct Oven(ChaCha20Poly1305);
+pub(crate) struct CookieIssuer(ChaCha20Poly1305);
 
-impl Oven {
+impl CookieIssuer {
     pub(crate) fn new(key: [u8; KEY_BYTES]) -> Self {
         Self(ChaCha20Poly1305::new(&key.into()))
     }
@@ -79,7 +79,7 @@ impl Oven {
     }
 }
 
-impl core::fmt::Debug for Oven {
+impl core::fmt::Debug for CookieIssuer {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("Oven")
     }
@@ -103,7 +103,7 @@ mod tests {
     // spec: LSP2-3.7
     #[test]
     fn a_cookie_is_good_for_its_client_for_a_while() {
-        let oven = Oven::new([1; 32]);
+        let oven = CookieIssuer::new([1; 32]);
         let now = Instant::EPOCH.after(Duration::from_secs(100));
         let address: SocketAddr = "10.0.0.1:4000".parse().unwrap();
         let cookie = oven.bake(now, [7; 12], address, 5);
@@ -114,7 +114,7 @@ mod tests {
         assert!(!oven.accepts(now, &cookie, address, 6));
         assert!(!oven.accepts(now, &cookie, "10.0.0.1:4001".parse().unwrap(), 5));
         assert!(!oven.accepts(now, &cookie, "10.0.0.2:4000".parse().unwrap(), 5));
-        assert!(!Oven::new([2; 32]).accepts(now, &cookie, address, 5));
+        assert!(!CookieIssuer::new([2; 32]).accepts(now, &cookie, address, 5));
         assert_eq!(format!("{oven:?}"), "Oven", "its key isn't printed");
         for length in 0..cookie.len() {
             assert!(!oven.accepts(now, &cookie[..length], address, 5));

@@ -2,7 +2,7 @@
 
 use core::arch::x86_64::*;
 
-use crate::bitcoin::Grind;
+use crate::bitcoin::PreparedHeader;
 use crate::cmu::{Best, Run};
 use crate::plan::{Plan, is_uniform};
 use crate::sha256::{INITIAL, K, keyed_schedule};

@@ -27,7 +27,7 @@ macro_rules! sixteen {
     };
 }
 
-/// Defines `minimum` and `grind` in terms of a vector of `$lanes` words.
+/// Defines `minimum` and `find_nonce` in terms of a vector of `$lanes` words.
 ///
 /// `minimum` is compiled once for each entry of `words`: a suffix that begins in one of these words
 /// makes the words from the first to the last vary. The fewer words an entry groups, the more of
@@ -216,15 +216,15 @@ macro_rules! lanes_kernel {
         }
 
         $(#[$features])*
-        pub(super) fn grind(grind: &Grind, first: u32, last: u32) -> Option<u32> {
-            let plan = Plan::new::<3, 3>(grind.state, &grind.block);
-            let second = Plan::new::<0, 7>(INITIAL, &grind.second_block());
+        pub(super) fn find_nonce(prepared: &PreparedHeader, first: u32, last: u32) -> Option<u32> {
+            let plan = Plan::new::<3, 3>(prepared.state, &prepared.block);
+            let second = Plan::new::<0, 7>(INITIAL, &prepared.second_block());
             let early = splat_all(&plan.early);
             let state = splat_all(&plan.state);
             let words = splat_all(&plan.words);
             let initial = splat_all(&INITIAL);
             let second_words = splat_all(&second.words);
-            let limit = splat(grind.limit);
+            let limit = splat(prepared.limit);
             let mut at = u64::from(first);
             while at <= u64::from(last) {
                 #[expect(clippy::cast_possible_truncation, reason = "at most `last`")]
@@ -242,7 +242,7 @@ macro_rules! lanes_kernel {
                 while candidates != 0 {
                     let nonce = at + u64::from(candidates.trailing_zeros());
                     match u32::try_from(nonce) {
-                        Ok(nonce) if nonce <= last && grind.is_met(nonce) => return Some(nonce),
+                        Ok(nonce) if nonce <= last && prepared.is_met(nonce) => return Some(nonce),
                         _ => candidates &= candidates - 1,
                     }
                 }

@@ -3,7 +3,7 @@
 //! Four nonces in arrays are three times slower: the compiler still emits scalar code, and runs out
 //! of registers.
 
-use crate::bitcoin::Grind;
+use crate::bitcoin::PreparedHeader;
 use crate::cmu::{Best, Run};
 use crate::plan::{Plan, is_uniform};
 use crate::sha256::{INITIAL, K, keyed_schedule, small_sigma0, small_sigma1};

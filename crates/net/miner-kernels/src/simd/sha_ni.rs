@@ -6,7 +6,7 @@
 
 use core::arch::x86_64::*;
 
-use crate::bitcoin::Grind;
+use crate::bitcoin::PreparedHeader;
 use crate::cmu::{Best, Run};
 use crate::plan::Plan;
 use crate::sha256::{INITIAL, K, State, keyed_schedule};
@@ -245,13 +245,13 @@ fn second_block(hash: Halves, padding: &[__m128i; 4]) -> [__m128i; 4] {
 }
 
 #[target_feature(enable = "sha,avx")]
-pub(super) fn grind(grind: &Grind, first: u32, last: u32) -> Option<u32> {
-    let state = [halves(grind.state); STREAMS];
+pub(super) fn find_nonce(prepared: &PreparedHeader, first: u32, last: u32) -> Option<u32> {
+    let state = [halves(prepared.state); STREAMS];
     let initial = [halves(INITIAL); STREAMS];
-    let words = quads(&grind.block);
-    let padding = quads(&grind.second_block());
+    let words = quads(&prepared.block);
+    let padding = quads(&prepared.second_block());
     let order = vector([0x0001_0203, 0x0405_0607, 0x0809_0a0b, 0x0c0d_0e0f]);
-    let limit = vector([grind.limit; 4]);
+    let limit = vector([prepared.limit; 4]);
     let mut at = u64::from(first);
     while at <= u64::from(last) {
         let mut w = [words; STREAMS];
@@ -272,7 +272,7 @@ pub(super) fn grind(grind: &Grind, first: u32, last: u32) -> Option<u32> {
         let at_most = _mm_cmpeq_epi32(_mm_min_epu32(top, limit), top);
         if _mm_movemask_epi8(at_most) != 0 {
             let nonces = (at..at + STREAMS as u64).filter_map(|nonce| u32::try_from(nonce).ok());
-            let met = |nonce: &u32| *nonce <= last && grind.is_met(*nonce);
+            let met = |nonce: &u32| *nonce <= last && prepared.is_met(*nonce);
             if let Some(nonce) = nonces.into_iter().find(met) {
                 return Some(nonce);
             }

@@ -9,8 +9,8 @@ use market_core::{Draft, Key, Refusal, decode};
 use maud::html;
 
 use super::Admin;
-use crate::web::desk::coupons::{form, read, row};
-use crate::web::fields::{Asked, Fields};
+use crate::web::dashboard::coupons::{form, read, row};
+use crate::web::fields::{Fields, QueryFields};
 use crate::web::frame::more;
 use crate::web::visitor::{Member, party_of};
 use crate::web::{Page, Site, see};
@@ -23,7 +23,7 @@ const SHOWN_MAX: usize = 100;
 pub(super) async fn list(
     State(site): State<Arc<Site>>,
     Admin(member): Admin,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     site.coupons_page(&member, &asked, None).await
 }

@@ -11,7 +11,7 @@ use market_core::{Draft, Refusal, decode};
 use maud::{Markup, html};
 
 use super::Admin;
-use crate::web::fields::{Asked, Fields};
+use crate::web::fields::{Fields, QueryFields};
 use crate::web::frame::{date, more};
 use crate::web::{Page, Site, see};
 
@@ -21,7 +21,7 @@ const SHOWN_MAX: usize = 100;
 pub(super) async fn show(
     State(site): State<Arc<Site>>,
     Admin(member): Admin,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     let records = &site.shop.records;
     let outbox = records.page::<Mail>(OUTBOX, asked.text("mail"), SHOWN_MAX);

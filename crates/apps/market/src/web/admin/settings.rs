@@ -9,7 +9,7 @@ use maud::html;
 
 use super::Admin;
 use super::users::refusal;
-use crate::web::fields::{Asked, Fields, shown};
+use crate::web::fields::{Fields, QueryFields, shown};
 use crate::web::visitor::{Member, party_of};
 use crate::web::{Page, Site, legal, see};
 
@@ -18,7 +18,7 @@ const PATH: &str = "/admin/settings";
 pub(super) async fn show(
     State(site): State<Arc<Site>>,
     Admin(member): Admin,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     let (typed, is_saved) = (Fields::default(), asked.has("saved"));
     site.settings_page(&member, &typed, None, is_saved).await

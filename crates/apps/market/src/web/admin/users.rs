@@ -10,7 +10,7 @@ use market_core::{Key, Party, Refusal};
 use maud::{Markup, html};
 
 use super::Admin;
-use crate::web::fields::{Asked, Fields, in_address};
+use crate::web::fields::{Fields, QueryFields, in_address};
 use crate::web::frame::more;
 use crate::web::visitor::{ADMIN, Member, SELLER, party_of};
 use crate::web::{Page, Site, check_password, see};
@@ -23,7 +23,7 @@ const SHOWN_MAX: usize = 50;
 pub(super) async fn list(
     State(site): State<Arc<Site>>,
     Admin(member): Admin,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     site.users_page(&member, &asked, None).await
 }

@@ -12,7 +12,7 @@ use maud::html;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
-use super::{Provider, Told};
+use super::{Provider, WebhookBody};
 use crate::web::fields::Fields;
 use crate::web::page_error::PageError;
 use crate::web::visitor::Visitor;
@@ -88,7 +88,7 @@ pub(in crate::web) async fn act(State(site): State<Arc<Site>>, fields: Fields) -
         "decline" => Event::Declined,
         _ => Event::Paid,
     };
-    let told = Told {
+    let told = WebhookBody {
         buyer: asked.text("buyer").to_owned(),
         order: market_core::order::OrderId::typed(asked.text("order")),
         reference: format!("play-{}", asked.text("order")).into(),

@@ -13,7 +13,7 @@ use crate::error::InputError;
 use crate::input::Contents;
 use crate::input::parquet::pages::Pages;
 use crate::input::parquet::{Chunks, TableFile, chosen, entries, guarded};
-use crate::input::together::ROW_POSITIONS;
+use crate::input::small_files::ROW_POSITIONS;
 use crate::split::Split;
 use crate::table::{Batch, Dictionary, Vector};
 

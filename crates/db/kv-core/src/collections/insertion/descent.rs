@@ -10,7 +10,7 @@ use core::ops::Range;
 use smallvec::SmallVec;
 
 use super::top::Top;
-use crate::collections::node::{Child, Cut, Node, NodeRef, Size, Spot};
+use crate::collections::node::{Child, Cut, EntryPosition, Node, NodeRef, Size};
 use crate::collections::pages::{PageKey, hidden, page_key};
 use crate::collections::tree::APPENDED_TO_MIN;
 use crate::edits::Splice;
@@ -45,9 +45,9 @@ struct Descent<'k> {
     top_counters: [usize; 2],
     /// The last child that it chose, that child's entry, and the page of that entry.
     child: Child,
-    in_parent: Spot,
+    in_parent: EntryPosition,
     parent: u64,
-    in_leaf: Spot,
+    in_leaf: EntryPosition,
     leaf_size: Size,
     /// Some step did not take the last child.
     has_later_leaf: bool,
@@ -213,7 +213,7 @@ impl<'k> Descent<'k> {
     /// Moves to the child that was found in a node, and returns the offset of its counter.
     #[expect(clippy::inline_always, reason = "its argument is large")]
     #[inline(always)]
-    fn enter(&mut self, node: NodeRef<'_>, found: Option<(Spot, Child)>) -> usize {
+    fn enter(&mut self, node: NodeRef<'_>, found: Option<(EntryPosition, Child)>) -> usize {
         let Some((spot, child)) = found.filter(|_| !node.is_overfull()) else {
             return 0;
         };

@@ -5,7 +5,7 @@
 
 use core::ops::Range;
 
-use crate::collections::node::{Child, NODE_BYTES_MAX, NodeRef, Spot, prefix_of};
+use crate::collections::node::{Child, EntryPosition, NODE_BYTES_MAX, NodeRef, prefix_of};
 use crate::collections::pages::{Id, hidden, page_key};
 use crate::table::Table;
 
@@ -125,10 +125,10 @@ impl Indexed<'_> {
     /// [`NodeRef::find_child`], by binary search.
     #[expect(clippy::inline_always, reason = "its result is large")]
     #[inline(always)]
-    pub(super) fn find_child(self, key: &[u8]) -> Option<(Spot, Child)> {
+    pub(super) fn find_child(self, key: &[u8]) -> Option<(EntryPosition, Child)> {
         let (wanted, later) = (prefix_of(key), self.entries.get(1..)?);
         let position = later.partition_point(|(prefix, _)| *prefix < wanted);
-        let gap = Spot::gap_at(position, self.entries[position].1);
+        let gap = EntryPosition::gap_at(position, self.entries[position].1);
         match later.get(position) {
             Some((prefix, _)) if *prefix == wanted => self.node.find_child_from(gap, key),
             _ => self.node.child_after(gap),

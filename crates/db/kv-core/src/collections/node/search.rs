@@ -2,7 +2,7 @@
 
 use core::cmp::Ordering;
 
-use super::{Child, NodeRef, SEPARATOR_BYTES_MAX, Spot, compare, prefix_of, take_entry};
+use super::{Child, EntryPosition, NodeRef, SEPARATOR_BYTES_MAX, compare, prefix_of, take_entry};
 
 /// A node is far below 4 GiB.
 const OFFSET_MASK: usize = u32::MAX as usize;
@@ -29,7 +29,7 @@ impl NodeRef<'_> {
     /// The last entry from `from` on that is not above a key, or else the gap before `from`. Also
     /// returns whether its key is equal.
     #[inline]
-    fn last_up_to(self, from: Spot, key: &[u8]) -> (Spot, bool) {
+    fn last_up_to(self, from: EntryPosition, key: &[u8]) -> (EntryPosition, bool) {
         let (wanted, mut is_equal) = (prefix_of(key), false);
         let (mut count, mut start, mut end) = (0, from.start, from.start);
         while !self.skip_below(wanted, [&mut count, &mut start, &mut end]) {
@@ -40,7 +40,7 @@ impl NodeRef<'_> {
             }
             (count, start, end) = (count + 1, end, self.0.len() - rest.len());
         }
-        let spot = Spot {
+        let spot = EntryPosition {
             position: from.position + count.saturating_sub(1),
             start,
             end: end.min(self.0.len()).max(start),
@@ -49,13 +49,13 @@ impl NodeRef<'_> {
     }
 
     /// The entry of a leaf with this key, or the gap where it belongs.
-    pub(in crate::collections) fn find(self, key: &[u8]) -> Spot {
-        let (mut count, mut end) = (0, Spot::FIRST.start);
+    pub(in crate::collections) fn find(self, key: &[u8]) -> EntryPosition {
+        let (mut count, mut end) = (0, EntryPosition::FIRST.start);
         if self.skip_below(prefix_of(key), [&mut count, &mut 0, &mut end]) {
-            return Spot::gap_at(count, end);
+            return EntryPosition::gap_at(count, end);
         }
-        match self.last_up_to(Spot::gap_at(count, end.min(self.0.len())), key) {
-            (spot, false) if !spot.is_empty() => Spot {
+        match self.last_up_to(EntryPosition::gap_at(count, end.min(self.0.len())), key) {
+            (spot, false) if !spot.is_empty() => EntryPosition {
                 position: spot.position + 1,
                 start: spot.end,
                 end: spot.end,
@@ -67,19 +67,19 @@ impl NodeRef<'_> {
     /// The last child that does not begin above a key, or else the first. `None` if its separator
     /// is truncated and cannot decide.
     #[inline]
-    pub(in crate::collections) fn find_child(self, key: &[u8]) -> Option<(Spot, Child)> {
-        self.find_child_from(Spot::FIRST, key)
+    pub(in crate::collections) fn find_child(self, key: &[u8]) -> Option<(EntryPosition, Child)> {
+        self.find_child_from(EntryPosition::FIRST, key)
     }
 
     /// [`Self::find_child`], given its result for a key that is not greater.
     pub(in crate::collections) fn find_child_from(
         self,
-        from: Spot,
+        from: EntryPosition,
         key: &[u8],
-    ) -> Option<(Spot, Child)> {
+    ) -> Option<(EntryPosition, Child)> {
         let (mut count, mut start, mut end) = (0, from.start, from.start);
         let is_decided = self.skip_below(prefix_of(key), [&mut count, &mut start, &mut end]);
-        let gap = Spot::gap_at(from.position + count.saturating_sub(1), start);
+        let gap = EntryPosition::gap_at(from.position + count.saturating_sub(1), start);
         match is_decided {
             true => self.child_after(gap),
             false => self.find_child_by_whole_key(gap, key),
@@ -87,7 +87,11 @@ impl NodeRef<'_> {
     }
 
     #[inline(never)]
-    fn find_child_by_whole_key(self, from: Spot, key: &[u8]) -> Option<(Spot, Child)> {
+    fn find_child_by_whole_key(
+        self,
+        from: EntryPosition,
+        key: &[u8],
+    ) -> Option<(EntryPosition, Child)> {
         let (mut spot, _) = self.last_up_to(from, key);
         let mut rest = self.0.get(spot.start..)?;
         let (separator, value) = take_entry(&mut rest)?;

@@ -15,7 +15,7 @@ use crate::batch::Rules;
 use crate::collections::buffer::{Buffer, Id};
 use crate::collections::failure::{Done, Failure};
 use crate::collections::lookahead::Route;
-use crate::collections::node::{Child, Cut, Node, NodeRef, Size, Spot, Varints};
+use crate::collections::node::{Child, Cut, EntryPosition, Node, NodeRef, Size, Varints};
 use crate::collections::pages::Page;
 
 /// From [`Rules::LazyIndex`], a leaf with this many elements owns the gap after its last one.
@@ -26,7 +26,7 @@ pub(in crate::collections) const APPENDED_TO_MIN: usize = 4;
 pub(in crate::collections) struct Path {
     steps: SmallVec<[Step; 4]>,
     /// The element, or an empty spot for a gap.
-    leaf: Spot,
+    leaf: EntryPosition,
     /// Every step takes the last child, and the gap is after the last element.
     is_at_end: bool,
 }
@@ -34,7 +34,7 @@ pub(in crate::collections) struct Path {
 /// An entry of an inner node, the size of its child, and the frame that holds the child, if any.
 #[derive(Clone, Copy)]
 struct Step {
-    spot: Spot,
+    spot: EntryPosition,
     child: Child,
     size: Size,
     frame: Option<usize>,
@@ -42,7 +42,7 @@ struct Step {
 
 /// An edit at the end of a path.
 struct Edit<'e> {
-    leaf: Spot,
+    leaf: EntryPosition,
     element: Element<'e>,
     /// The change in the number of elements.
     growth: i64,
@@ -73,8 +73,8 @@ impl Path {
         route: Route<'_>,
         (buffer, id): (&Buffer, &Id),
         level: u8,
-        first: (Spot, Child),
-    ) -> Option<(Spot, Child, u8)> {
+        first: (EntryPosition, Child),
+    ) -> Option<(EntryPosition, Child, u8)> {
         let (mut spot, mut child) = first;
         for level in (0..level).rev() {
             let Some(hint) = route.at(level) else {
@@ -105,7 +105,7 @@ impl Path {
 
 impl Step {
     #[inline]
-    fn new(spot: Spot, child: Child, node: &Page<'_>) -> Self {
+    fn new(spot: EntryPosition, child: Child, node: &Page<'_>) -> Self {
         Self {
             spot,
             child,
@@ -233,9 +233,8 @@ impl Tree<'_, '_> {
                 (Page::Buffered(_, node), ..=1) => (node.last_child()).and_then(|(spot, child)| {
                     Some((spot, child, child.len.checked_sub(from_end)?))
                 }),
-                _ if rank == 0 => {
-                    (node.view().child_after(Spot::FIRST)).map(|(spot, child)| (spot, child, 0))
-                }
+                _ if rank == 0 => (node.view().child_after(EntryPosition::FIRST))
+                    .map(|(spot, child)| (spot, child, 0)),
                 _ => node.view().child_at(rank),
             };
             let (spot, child, within) = found.ok_or(Failure::CORRUPT)?;

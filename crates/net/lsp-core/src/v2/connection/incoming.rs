@@ -13,7 +13,7 @@ use crate::connection::{Event, Side};
 use crate::endpoint::EndReason;
 use crate::keys::{KEY_BYTES, Random};
 use crate::message::{ConnId, SeqNum};
-use crate::v2::connection::{Connection, Fate, Hello, RETRIES_MAX};
+use crate::v2::connection::{Connection, Hello, RETRIES_MAX, Retransmits};
 use crate::v2::crypto::{self, Opener, Sealer};
 use crate::v2::frame::{self, Ack, Frame};
 use crate::v2::noise::{self, Initiator, Refused, Split};
@@ -364,11 +364,11 @@ impl Connection {
                 told |= flight.close;
             })
             .ok_or(Violation)?;
-        let mut fate = Fate::default();
+        let mut retransmits = Retransmits::default();
         self.stats.losses += self
             .recovery
-            .detect_losses(now, |flight| fate.lose(now, flight, send, mtu));
-        self.suffer(fate);
+            .detect_losses(now, |flight| retransmits.lose(now, flight, send, mtu));
+        self.reschedule(retransmits);
         if told {
             self.shift(Trigger::Told);
         }

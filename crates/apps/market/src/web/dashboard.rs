@@ -20,7 +20,7 @@ use maud::{Markup, html};
 pub(super) use coupons::{end as end_coupon, issue};
 pub(super) use goods::{add_variant, blank, change, edit, remove, sell};
 
-use super::fields::{Asked, Fields};
+use super::fields::{Fields, QueryFields};
 use super::frame::{self, date, more};
 use super::orders::destination;
 use super::visitor::{ADMIN, Member};
@@ -64,7 +64,7 @@ impl FromRequestParts<Arc<Site>> for Seller {
 pub(super) async fn show(
     State(site): State<Arc<Site>>,
     Seller(member): Seller,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     site.desk_page(&member, &asked, None).await
 }

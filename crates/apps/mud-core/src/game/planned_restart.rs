@@ -33,7 +33,7 @@ pub(super) struct Rest {
 /// One player's state for the next run.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
-pub(super) struct Errand {
+pub(super) struct SavedPlayer {
     work: Option<Kind>,
     /// The size of the problem whose solutions [`Kind::Solve`] counts.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,19 +61,19 @@ impl Game {
     /// Saves the volatile state for the next run. The next output that is taken is the last.
     pub fn rest(&mut self, now: Instant) {
         self.now = now;
-        let mut errands: BTreeMap<String, Errand> = BTreeMap::new();
+        let mut errands: BTreeMap<String, SavedPlayer> = BTreeMap::new();
         for (who, person) in &mut self.people {
             if person.is_here(&self.region) {
                 let (work, rules) = (person.work.map(|work| work.kind), &self.world.rules);
                 let level = &rules.levels[rules.rank(&person.character.level)];
                 let level = matches!(work, Some(Kind::Solve(_))).then_some(level);
-                let errand = Errand {
+                let errand = SavedPlayer {
                     work,
                     problem_steps: level.and_then(|it| it.steps),
                     level: level.map(|it| it.name.clone()),
                     missed: core::mem::take(&mut person.missed),
                     last_from: person.last_from.take(),
-                    ..Errand::default()
+                    ..SavedPlayer::default()
                 };
                 errands.insert(who.clone(), errand);
             }
@@ -115,7 +115,7 @@ impl Game {
             }
         }
         for (who, errand) in errands {
-            if errand != Errand::default() {
+            if errand != SavedPlayer::default() {
                 let key = key("rest", &format!("{}/{who}", self.region));
                 self.keep(key, Some(encode(&errand)));
             }

@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 use stdx::Instant;
 
 use crate::keys::Random;
-use crate::v2::connection::leaving::PATH_PACKET_BYTES;
-use crate::v2::connection::{Connection, Fate};
+use crate::v2::connection::outgoing::PATH_PACKET_BYTES;
+use crate::v2::connection::{Connection, Retransmits};
 
 /// The number of challenges before path validation fails.
 const CHALLENGES_MAX: u32 = 4;
@@ -117,12 +117,13 @@ impl Connection {
             self.recovery.on_reachable();
             return;
         }
-        let mut fate = Fate::default();
+        let mut retransmits = Retransmits::default();
         let (send, mtu) = (&mut self.send, &mut self.mtu);
         let initial = self.config.initial_rtt;
-        self.recovery
-            .restart(now, initial, |flight| fate.lose(now, flight, send, mtu));
+        self.recovery.restart(now, initial, |flight| {
+            retransmits.lose(now, flight, send, mtu);
+        });
         self.mtu.restart(now);
-        self.suffer(fate);
+        self.reschedule(retransmits);
     }
 }

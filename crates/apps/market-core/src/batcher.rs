@@ -123,11 +123,11 @@ enum Phase {
     /// The current batch's transaction is in flight.
     Writing(Round, Written),
     /// The last transaction's outcome is unknown.
-    Doubt(Doubt),
+    InDoubt(InDoubt),
 }
 
 /// A transaction with an unknown outcome. The marker shows whether it committed or was fenced.
-struct Doubt {
+struct InDoubt {
     lost: u64,
     round: Round,
     written: Written,
@@ -291,7 +291,7 @@ impl Desk {
             text.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0)
         });
         match core::mem::replace(&mut self.phase, Phase::Ready) {
-            Phase::Doubt(doubt) => self.on_marker(doubt, count.unwrap_or(0)),
+            Phase::InDoubt(doubt) => self.on_marker(doubt, count.unwrap_or(0)),
             Phase::Loading | Phase::Ready => None,
             phase @ Phase::Writing(..) => {
                 self.phase = phase;
@@ -300,7 +300,7 @@ impl Desk {
         }
     }
 
-    fn on_marker(&mut self, doubt: Doubt, count: u64) -> Option<Action> {
+    fn on_marker(&mut self, doubt: InDoubt, count: u64) -> Option<Action> {
         match count.cmp(&doubt.lost) {
             Ordering::Equal => {
                 self.settle(doubt.round, doubt.written, &[]);
@@ -315,7 +315,7 @@ impl Desk {
             Ordering::Less => {
                 let mut commit = Commit::default();
                 self.count_marker(&mut commit);
-                self.phase = Phase::Doubt(doubt);
+                self.phase = Phase::InDoubt(doubt);
                 Some(Action::Commit(commit))
             }
         }
@@ -332,7 +332,7 @@ impl Desk {
                 }
                 self.settle(round, written, versions);
             }
-            Phase::Doubt(doubt) => {
+            Phase::InDoubt(doubt) => {
                 self.version = versions.last().copied().unwrap_or(0);
                 self.forget(&doubt.round);
             }
@@ -351,7 +351,7 @@ impl Desk {
                 }
                 self.on_loaded(read_back)
             }
-            Phase::Doubt(doubt) => self.ask_marker(doubt),
+            Phase::InDoubt(doubt) => self.ask_marker(doubt),
             phase @ (Phase::Ready | Phase::Loading) => {
                 self.phase = phase;
                 None
@@ -369,13 +369,13 @@ impl Desk {
             }
             Phase::Writing(round, written) => {
                 let lost = self.count;
-                self.ask_marker(Doubt {
+                self.ask_marker(InDoubt {
                     lost,
                     round,
                     written,
                 })
             }
-            Phase::Doubt(doubt) => self.ask_marker(doubt),
+            Phase::InDoubt(doubt) => self.ask_marker(doubt),
             phase @ (Phase::Ready | Phase::Loading) => {
                 self.phase = phase;
                 None
@@ -383,8 +383,8 @@ impl Desk {
         }
     }
 
-    fn ask_marker(&mut self, doubt: Doubt) -> Option<Action> {
-        self.phase = Phase::Doubt(doubt);
+    fn ask_marker(&mut self, doubt: InDoubt) -> Option<Action> {
+        self.phase = Phase::InDoubt(doubt);
         Some(Action::Load(vec![self.marker.clone()]))
     }
 
@@ -394,7 +394,7 @@ impl Desk {
     /// until it is known.
     #[must_use]
     pub fn on_trouble(&mut self, trouble: &Refusal) -> bool {
-        if matches!(self.phase, Phase::Doubt(_)) {
+        if matches!(self.phase, Phase::InDoubt(_)) {
             return false;
         }
         self.phase = Phase::Ready;

@@ -14,7 +14,7 @@ use market_core::{Draft, Key, Money, Party, Refusal};
 use maud::{Markup, html};
 
 use super::Seller;
-use crate::web::fields::{Asked, Fields, in_address, shown};
+use crate::web::fields::{Fields, QueryFields, in_address, shown};
 use crate::web::frame::date;
 use crate::web::orders::{destination, part_details};
 use crate::web::visitor::Member;
@@ -41,7 +41,7 @@ fn order_id(fields: &Fields) -> Result<(Party, OrderId), Refusal> {
 pub(in crate::web) async fn show(
     State(site): State<Arc<Site>>,
     Seller(member): Seller,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     let (id, none) = (order_id(&asked)?, Fields::default());
     site.managed_page(&member, &id, &none, None).await

@@ -15,7 +15,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::fields::{Asked, Fields};
+use super::fields::{Fields, QueryFields};
 use super::frame::{date, more, stars};
 use super::visitor::{Member, Visitor, sign_in_first};
 use super::{Page, Site, see};
@@ -29,7 +29,7 @@ const WISHES_MAX: usize = 200;
 const WAITING_MAX: usize = 16;
 
 /// A notice's text, and the page that it links to.
-struct Told {
+struct NoticeText {
     text: String,
     page: String,
 }
@@ -41,7 +41,7 @@ impl Shop {
         Ok(name.unwrap_or_else(|| format!("item {item}")))
     }
 
-    async fn told(&self, notice: &Notice) -> Result<Told, Refusal> {
+    async fn told(&self, notice: &Notice) -> Result<NoticeText, Refusal> {
         let about = |item: &u64| format!("/items/{item}");
         let (text, page) = match &notice.news {
             News::Sold {
@@ -81,7 +81,7 @@ impl Shop {
                 (format!("Order {order}: {what}"), format!("/orders/{order}"))
             }
         };
-        Ok(Told { text, page })
+        Ok(NoticeText { text, page })
     }
 }
 
@@ -89,7 +89,7 @@ impl Shop {
 pub(super) async fn list(
     State(site): State<Arc<Site>>,
     member: Member,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     let shop = &site.shop;
     let last = shop.records.get::<Inbox>(&member.party).await?;
@@ -129,7 +129,7 @@ struct Line {
 pub(super) async fn live(
     State(site): State<Arc<Site>>,
     member: Member,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
     headers: HeaderMap,
 ) -> Page {
     // A reconnecting browser sends the id of its last event.
@@ -167,7 +167,7 @@ async fn follow(
     loop {
         for notice in notices {
             after = notice.number;
-            let Told { text, page } = shop.told(&notice).await?;
+            let NoticeText { text, page } = shop.told(&notice).await?;
             let line = serde_json::to_string(&Line { text, page });
             let line = line.expect("a record of texts is JSON");
             let event = Event::default().id(after.to_string()).data(line);
@@ -212,7 +212,7 @@ impl Site {
 pub(super) async fn wishes(
     State(site): State<Arc<Site>>,
     member: Member,
-    Asked(asked): Asked,
+    QueryFields(asked): QueryFields,
 ) -> Page {
     let (wishes, next) = site.wished(&member.party, asked.text("after")).await?;
     let mut rows = Vec::new();
