@@ -57,8 +57,8 @@ pub struct Config {
     /// A file for a plain-text trace of the node's actions, relative to `data_dir` unless absolute.
     /// Default: none.
     pub trace_file: Option<PathBuf>,
-    /// Size of one file of the binary log. Default 16 MiB: some files are there even when the log is
-    /// empty, and each costs three syncs.
+    /// The segment size of the binary log. Default 16 MiB, a trade-off: even an empty log has some
+    /// segments, and each segment costs three syncs.
     pub log_segment: ByteSize,
     /// Log that is retained behind the last checkpoint, so that a lagging follower needs no
     /// snapshot. While none lags, it is no larger than the data. Default 64 MiB.

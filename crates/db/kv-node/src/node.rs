@@ -75,7 +75,8 @@ pub use timekeeping::describe_error;
 
 /// A running node.
 ///
-/// Dropping it without [`Handle::shutdown`] acts as a crash: its threads stop immediately.
+/// Dropping it without [`Admin::shutdown`](crate::api::Admin::shutdown) acts as a crash: its
+/// threads stop immediately.
 #[derive(Debug)]
 pub struct Node {
     handle: Handle,

@@ -196,7 +196,8 @@ impl Survivor {
         (usable, self.damage.is_none())
     }
 
-    /// A group other than the home group of which the intact survivors are only a minority.
+    /// Finds a group, other than the home group, in which the survivors with intact logs are not a
+    /// majority of the voters.
     #[must_use]
     pub fn group_without_majority(survivors: &[Self]) -> Option<GroupId> {
         let groups: BTreeSet<_> = survivors.iter().flat_map(|it| it.voters.keys()).collect();
@@ -211,7 +212,7 @@ impl Survivor {
         })
     }
 
-    /// The other groups of its cluster that it has replicas of.
+    /// The data groups that it has replicas of, except the home group.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> {
         let groups = self.others.keys().copied();
         groups.filter(|group| *group != CONTROLLER)

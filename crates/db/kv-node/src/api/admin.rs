@@ -136,7 +136,8 @@ impl Admin {
         self.home.promote(node).await
     }
 
-    /// Transfers leadership to a voter, or to the best one. Returns the new leader.
+    /// Transfers leadership to the voter `to`. `None` chooses the most up-to-date of the recently
+    /// active voters, preferring those that are fit to lead. Returns the new leader.
     ///
     /// # Errors
     ///

@@ -106,8 +106,8 @@ impl Database {
         })
     }
 
-    /// Reads linearizably if that needs no waiting: by the leader's lease, or what
-    /// [`Self::try_inherited`] allows. `None`: ask for a [`Self::read_barrier`].
+    /// Serves a linearizable read without waiting, under the leader's lease or through
+    /// [`Self::try_inherited`]. On `None`, fall back to [`Self::read_barrier`].
     ///
     /// # Errors
     ///
@@ -134,8 +134,8 @@ impl Database {
         Ok(guard.confirm().then_some(found))
     }
 
-    /// Reads the locally applied state if its staleness is provably within the bound. `None`: ask
-    /// for a proof with [`Self::wait_for_proof`].
+    /// A bounded-staleness read of the locally applied state. Returns `None` if this node cannot
+    /// prove that its staleness is within `bound`; fall back to [`Self::wait_for_proof`].
     ///
     /// # Errors
     ///
@@ -203,8 +203,9 @@ impl Database {
         self.home.read_barrier().await
     }
 
-    /// As [`Self::read_barrier`], and advances the state's time, which stands still while nothing
-    /// is written. A backup's remaining TTLs are relative to that time.
+    /// As [`Self::read_barrier`], and tries to advance the state machine's clock, which only log
+    /// entries move. A backup's remaining TTLs are relative to that clock. A sharded cluster skips
+    /// this step, because its backup begins with a log entry.
     ///
     /// # Errors
     ///
@@ -236,8 +237,8 @@ impl Database {
         self.home.view()
     }
 
-    /// Lets a listing hold its view only briefly: builds the key index, and reads evicted records.
-    /// Keep the result until the listing is done.
+    /// Builds the key index and loads evicted records ahead of a listing, so that it holds its view
+    /// only briefly. Keep the result until the listing is done.
     ///
     /// # Errors
     ///

@@ -11,10 +11,12 @@ use crate::node::inheritance::Scope;
 use crate::node::publish::LeaseEpoch;
 use crate::node::replica::Replica;
 
-/// A series of reads that were all requested before it began, each under the leader's lease or the
-/// read lease of its key's group. A lease is checked once for all reads of its group.
+/// A batch of local reads, each under the leader's lease or the read lease of its key's group.
 ///
-/// Read with [`Self::read`], then ask [`Self::confirm`], and only then answer.
+/// A lease is checked once for all reads of its group, so every request must have arrived before
+/// the batch began.
+///
+/// Read with [`Self::read`], and reply only if [`Self::confirm`] then returns true.
 #[derive(Debug)]
 pub struct LeasedReads<'a> {
     database: &'a Database,

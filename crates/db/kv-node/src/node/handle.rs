@@ -56,9 +56,9 @@ pub(crate) struct ReplicaHandle {
     pub(crate) transport: Transport,
 }
 
-/// Permission to read the locally applied state, subject to confirmation.
+/// Guards a read of the locally applied state under the leader's lease.
 ///
-/// Read through [`Self::view`], then ask [`Self::confirm`], and only then answer.
+/// Read through [`Self::view`], and reply only if [`Self::confirm`] then returns true.
 #[derive(Debug)]
 pub struct ReadGuard<'a> {
     replica: &'a Replica,
@@ -72,8 +72,8 @@ impl ReadGuard<'_> {
         self.replica.engine.view()
     }
 
-    /// Whether what was read is linearizable: this node was and is the only one that may serve.
-    /// The view may be dropped before or after.
+    /// Whether the read is linearizable: the lease is still valid, and its epoch has not changed
+    /// since the guard was taken. The view may be dropped before or after.
     #[must_use]
     pub fn confirm(&self) -> bool {
         self.replica.published.confirm_read(self.epoch)

@@ -1,8 +1,7 @@
 //! The roster of the lease policy `everywhere`: the zones whose nodes ask for read leases.
 //!
 //! The policy is [`LeasePolicy::Log`] plus this system record of the home group (group 1). Leaders
-//! grant a lease to any member that asks, so a node that has not applied the newest roster is only
-//! slower or faster than intended.
+//! grant a lease to any member that asks, so a stale roster affects only latency, not safety.
 //!
 //! ```text
 //! leases/CLUSTER   "off", or "on" and the zones, separated by spaces; no zone means all nodes

@@ -34,7 +34,8 @@ impl Waiting {
         self.hub.choose(self.ticket, available, self.takes_surplus)
     }
 
-    /// Whether another client is ahead of this one, which may therefore have missed a change.
+    /// Whether another client is queued ahead of this one. If so, a key may have changed without
+    /// waking this one.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.hub.is_behind(self.ticket)
@@ -48,7 +49,8 @@ impl Waiting {
     }
 
     /// Announces to all nodes that the client has blocked. Later clients queue behind it. Returns
-    /// true if a peer was notified, which may have seen a change without waking it.
+    /// true if a peer acknowledged: that peer may have seen an earlier change without waking the
+    /// client.
     pub async fn block(&mut self) -> bool {
         self.takes_surplus = false;
         let mut is_told = false;

@@ -1,4 +1,5 @@
-//! A write barrier across all groups.
+//! A write barrier across all groups. `Settle` drains a group's cross-shard transactions, `Stand`
+//! blocks its writes, and `Resume` lifts the barrier.
 //!
 //! ```text
 //! group 1   Settle ..........  Stand --+        +-- Resume

@@ -25,7 +25,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The name prefix of these records; the group's number follows.
 const PREFIX: &[u8] = b"shards/moved/";
 
-/// Slots that leave a group, or have left it since a configuration was made.
+/// The progress of one group's outgoing slot migrations for a configuration.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Departure {
     /// The slots that have yet to move.

@@ -1,4 +1,4 @@
-//! Items of read lease messages, which need [`Feature::ReadLeases`](crate::node::Feature).
+//! Framing of read lease messages, which need [`Feature::ReadLeases`](crate::node::Feature).
 
 use std::collections::BTreeMap;
 

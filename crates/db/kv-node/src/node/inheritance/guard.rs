@@ -14,7 +14,8 @@ use crate::node::replica::Replica;
 ///
 /// A new leader has it until it has a lease, and a follower while it holds a read lease.
 ///
-/// Take a view, ask [`Self::settles`], read, ask [`Self::confirm`], and only then answer.
+/// Take a view, read if [`Self::settles`] returns true, and reply only if [`Self::confirm`] then
+/// returns true.
 #[derive(Debug)]
 pub struct InheritedGuard<'a> {
     replica: &'a Replica,
