@@ -1,5 +1,5 @@
-//! The functions of the local commands, which concern a connection or the node. Their rows are in
-//! [`kv_commands`]; each file here ends with the names that it implements.
+//! Handlers of the local commands, which concern a connection or the node. The command table is in
+//! [`kv_commands`]; a submodule's `HANDLERS` lists the commands that it implements.
 
 mod acl;
 mod client;

@@ -1,4 +1,4 @@
-//! Reads that any part of the frontend makes, on any topology.
+//! Runs a read-only command outside the log, whether or not the cluster is sharded.
 
 use core::convert::Infallible;
 use core::time::Duration;

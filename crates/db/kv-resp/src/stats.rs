@@ -1,7 +1,7 @@
-//! The frontend's counters, without a shared cache line.
+//! The frontend's counters, kept per thread to avoid cache-line contention.
 //!
-//! Each thread has its own counters and is their only writer, so a plain load and store replace a
-//! locked addition. A reader sums them.
+//! Each counter has a single writer, so a plain load and store replace an atomic read-modify-write.
+//! A reader sums the counters of all threads.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;

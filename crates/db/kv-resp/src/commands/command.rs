@@ -1,4 +1,4 @@
-//! `COMMAND`: the table itself, by which clients route.
+//! `COMMAND`: introspection of the command table, which clients use to route requests.
 
 use core::ops::RangeInclusive;
 

@@ -1,5 +1,5 @@
-//! The selected database. The keys of its requests are qualified in the input buffer, so that no
-//! other part of a connection needs to know it.
+//! The database chosen with `SELECT`. Requests are rewritten in the input buffer to qualify their
+//! keys with it, so that no other part of a connection needs to know it.
 
 use bytes::BytesMut;
 use kv_commands::Listing;

@@ -1,9 +1,10 @@
 //! `EXEC`: runs a transaction's commands atomically, and validates the versions that `WATCH`
 //! recorded.
 //!
-//! The commands become one `Transaction`. If it writes, that is one command of the log, and its
-//! reads run there; of the listings only `DBSIZE` can. If it only reads, it runs on one snapshot.
-//! On a single group that is a view, from which the replies are written without a copy.
+//! The commands become one `Transaction`. If it writes, it is one log command, and its reads run
+//! when that is applied; of the keyspace-wide reads, only `DBSIZE` can run there. A read-only
+//! transaction runs on one snapshot. With a single group that is a `ReadView`, from which the
+//! replies are written without a copy.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Shows the uncommitted writes of an overlay in the replies to a listing's reads.
+//! Read-your-writes for `SCAN`, `KEYS`, `DBSIZE` and the like: merges an overlay's uncommitted
+//! writes into their replies.
 
 use bytes::Bytes;
 use kv_core::database::split;
