@@ -46,7 +46,7 @@ impl Overtime {
     }
 
     /// Whether the last probe found an element for this client. If not, and the attempt at its
-    /// timeout fails, it gets a null reply, as the first of the queue does during an outage.
+    /// timeout fails, it gets a null reply, as the head of the queue does during an outage.
     #[must_use]
     pub fn expects_element(&self) -> bool {
         self.prospect == Prospect::Element
