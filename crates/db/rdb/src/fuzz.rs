@@ -13,7 +13,7 @@ const EVENTS_MAX: usize = 1 << 14;
 ///
 /// # Panics
 ///
-/// When it is not.
+/// When that round trip fails.
 pub fn dump(bytes: &[u8]) {
     let (mut writer, mut elements, mut events) = (Writer::default(), Vec::new(), 0);
     let mut visit = |event: Event<'_>| {

@@ -1,4 +1,4 @@
-//! The format's numbers and strings, read from a source whose checksum is kept.
+//! Decodes the format's numbers and strings, and keeps a running CRC-64 of the input.
 
 use std::io::{ErrorKind, Read};
 

@@ -56,7 +56,7 @@ impl Writer {
         };
     }
 
-    /// The payload of the elements since the last one; `None` if there are none.
+    /// Takes the payload of the elements pushed since the last call; `None` if there are none.
     pub fn take(&mut self) -> Option<Vec<u8>> {
         let count = Some(core::mem::take(&mut self.count)).filter(|it| *it > 0)?;
         let (body, fields) = (
