@@ -18,7 +18,8 @@ pub struct Command {
 }
 
 impl Command {
-    /// The operation, and a read of a key that encodes its number, by which it is found in the log.
+    /// The operation as a batch, tagged with a `Get` whose key encodes the command's number. The
+    /// tag identifies the command in the log.
     #[must_use]
     pub fn batch(&self) -> Batch {
         let key = &[self.key][..];

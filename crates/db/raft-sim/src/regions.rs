@@ -28,7 +28,7 @@ const ROUND_TRIPS_US: [[u64; 3]; 3] = [
     [30_000, 200, 100_000],
     [100_000, 100_000, 200],
 ];
-/// Members with the round trip to their nearest majority: 0.2, 30 and 100 ms.
+/// One member per region, with its round-trip time to the nearest majority: 0.2, 30 and 100 ms.
 pub const PLACES: [(NodeId, f64); 3] = [
     (NodeId::new(1), 0.2),
     (NodeId::new(4), 30.0),

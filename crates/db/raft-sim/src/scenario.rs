@@ -1,7 +1,8 @@
 //! The helpers that scripted scenario tests share.
 //!
-//! They match the helpers of the original tests: "one leader" is checked ten times, half a second
-//! apart; "one" agreement has ten seconds, two per attempt. All time is virtual.
+//! They match the helpers of the original course's tests: `one_leader` polls for a leader up to ten
+//! times, about half a second apart; `one` has ten seconds to commit an entry, two per attempt. All
+//! time is virtual.
 
 use core::time::Duration;
 use std::collections::BTreeSet;

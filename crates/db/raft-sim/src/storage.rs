@@ -299,7 +299,7 @@ impl LogStore {
     ///
     /// # Panics
     ///
-    /// Never: three bits fit.
+    /// Never: the bit index is below 8, so it fits a `u8`.
     pub fn rot(&self, disk: &mut Disk, draw: u64) -> bool {
         let (start, bytes) = disk.read(FILE);
         let mut provable = start;

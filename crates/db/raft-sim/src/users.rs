@@ -184,8 +184,8 @@ impl Users {
         self.told
     }
 
-    /// Runs a user's next step, unless that has already happened: a read at a node, a request or a
-    /// retry.
+    /// Runs the next step of the user with index `at`: a read at a node, a request or a retry. Does
+    /// nothing if `number` names a step that has been superseded.
     ///
     /// # Errors
     ///
