@@ -1,4 +1,5 @@
-//! Resolves prepared parts whose coordinator has gone, as a node's leader does.
+//! Two-phase commit recovery: resolves prepared transactions that their coordinator has abandoned,
+//! as a real group's leader does.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A group: a perfect log, and replicas that lag, crash and get partitioned.
+//! A simulated shard: a fault-free log, and replicas that lag, crash and get partitioned.
 
 use core::convert::Infallible;
 use core::time::Duration;

@@ -1,20 +1,20 @@
 //! Slot migration, request routing and cross-shard transactions under simulated faults.
 //!
 //! Each group has three replicas of `kv_core`'s state machine; group 0 stores the configurations.
-//! Their logs are perfect (`raft-sim` covers those), and nothing else is. Leaders are replaced in
-//! the middle of a migration, and some continue on a lagging replica. Servers are partitioned, or
-//! restart from their disks. Requests are lost, duplicated or delayed. Administrators keep changing
-//! the configuration.
+//! Only their logs are fault-free (`raft-sim` covers those). Leaders are replaced in the middle of
+//! a migration, and some continue on a lagging replica. Servers are partitioned, or restart from
+//! their disks. Requests are lost, duplicated or delayed. Administrators keep changing the
+//! configuration.
 //!
 //! Leaders run `shard_core::hand_over` and servers run `shard_core::route`, as real nodes do. A
 //! task is a future; the seed decides which one is polled next, about every 5 ms each.
 //!
 //! | entry point | its clients |
 //! | --- | --- |
-//! | [`run`] | count with idempotency keys, so each reply shows a lost or doubled write |
+//! | [`run`] | increment counters idempotently, so replies reveal lost or duplicated writes |
 //! | [`run_bank`] | move money between groups, and audit the total |
 //! | [`run_pipelines`] | send pipelines, and compare the replies with a sequential model |
-//! | [`run_multi_puts`] | share transactions for their `MSET`s, which must be atomic and keep their promise |
+//! | [`run_multi_puts`] | share transactions for `MSET`s; each must be atomic and match its reply |
 //! | [`run_keyspace`] | clear, count and list the keyspace while keys are renamed |
 //! | [`run_model`] | send every data command in every way, and check each reply and each error |
 //! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |

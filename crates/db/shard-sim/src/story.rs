@@ -93,7 +93,8 @@ impl Story {
         story
     }
 
-    /// Records a script and then [`Self::end`]. A violated invariant is reported as `property`.
+    /// Runs `script` and then [`Self::end`], and records a replay. A violated invariant is reported
+    /// as `property`.
     pub fn record(
         mut self,
         property: &'static str,
