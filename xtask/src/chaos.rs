@@ -58,7 +58,7 @@ fn minutes(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Runs the test, and writes its results to docs/benchmarks.md.
+/// Runs the test, and writes its results to docs/benchmarks.
 pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     let directory = sh::root().join("target/chaos").join(args.seed.to_string());
     if directory.exists() {
@@ -136,9 +136,9 @@ fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
     let section = format!(
         "## {title}\n\n\
         {nodes} real nodes{machines}, and two clients of each kind for {seconds} s\n\
-        ([how](internals/simulation.md#real-processes)). The history was linearizable.\n\n\
+        ([how](../internals/simulation.md#real-processes)). The history was linearizable.\n\n\
         {summary}\nCommand: `{command}`. {}\n",
         report::circumstances()
     );
-    report::save_section(title, &section)
+    report::save_section(title, &section, TITLE)
 }

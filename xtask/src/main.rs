@@ -56,7 +56,7 @@ enum Command {
     Chaos(chaos::ChaosArgs),
     /// Run a system in the deterministic simulator.
     Sim(suite::SimArgs),
-    /// Benchmark against Valkey, etcd and other systems; writes docs/benchmarks.md.
+    /// Benchmark against Valkey, etcd and other systems; writes docs/benchmarks.
     Bench(bench::BenchArgs),
     /// Run Celery, Sidekiq, `BullMQ` and other Redis applications while the leader is killed.
     Compat(compat::CompatArgs),

@@ -287,10 +287,12 @@ mod tests {
         let (here, elsewhere): (Vec<_>, Vec<_>) =
             of_kmeans.partition(|it| kmeans::is_for_this_cpu(&it.what));
         assert_eq!(here.len(), elsewhere.len(), "both kinds of CPU are covered");
+        let pages = crate::bench::report::pages().unwrap();
         for Headline { what, peer, .. } in headlines {
             let (start, peer) = (format!("| {what} |"), format!("| {peer} |"));
             let is_row = |line: &str| line.starts_with(&start) && line.contains(&peer);
-            assert!(document.lines().any(is_row), "{what}");
+            let mut lines = pages.iter().flat_map(|(_, text)| text.lines());
+            assert!(lines.any(is_row), "{what}");
         }
     }
 }

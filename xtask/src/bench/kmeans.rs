@@ -49,7 +49,7 @@ const METHOD: &str = "\
     \n\
     The embeddings are synthetic: unit vectors around 5,000 overlapping topics,\n\
     with a power-law spectrum. On them and on uniform points the bounds prune almost\n\
-    nothing, and [screening](internals/kmeans.md#why-it-is-fast) sets the speed. It needs\n\
+    nothing, and [screening](../internals/kmeans.md#why-it-is-fast) sets the speed. It needs\n\
     AVX-512 VNNI, which this CPU has.";
 
 const METHOD_WITHOUT_VNNI: &str = "\

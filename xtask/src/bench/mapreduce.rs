@@ -106,7 +106,7 @@ Spark are timed without starting Python and the session. Each system gets two\n\
 cores. Spark and mrjob are slow, so they run only in the first round. The\n\
 others first run once unmeasured. All outputs were compared.";
 
-/// One section of docs/benchmarks.md: it is written when all its parts were measured.
+/// One section of docs/benchmarks: it is written when all its parts were measured.
 struct Section {
     name: &'static str,
     title: &'static str,

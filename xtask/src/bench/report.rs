@@ -1,7 +1,8 @@
-//! Tables: to the terminal, to docs/benchmarks.md, and as JSON under target/bench.
+//! Tables: to the terminal, to docs/benchmarks, and as JSON under target/bench.
 
 use std::fmt::Write as _;
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -125,7 +126,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// The section of docs/benchmarks.md.
+    /// The section of docs/benchmarks.
     pub(crate) fn markdown(&self) -> String {
         let mut text = format!("## {}\n\n{}\n\n", self.title, self.method);
         let columns = self.rows.first().map_or(&[][..], |row| &row.columns);
@@ -171,7 +172,7 @@ impl Table {
         is_complete.then_some(self)
     }
 
-    /// Writes the JSON, and unless `dry` the section in docs/benchmarks.md.
+    /// Writes the JSON, and unless `dry` the section in docs/benchmarks.
     pub(crate) fn save(&self, dry: bool) -> Result<()> {
         let path = bench::directory()?.join(format!("{}.json", self.name));
         fs::write(&path, serde_json::to_string_pretty(&self.rows)? + "\n")?;
@@ -179,14 +180,35 @@ impl Table {
         if dry {
             return Ok(());
         }
-        save_section(self.title, &self.markdown())
+        save_section(self.title, &self.markdown(), self.title)
     }
 }
 
-/// Puts a section, its heading included, into docs/benchmarks.md.
-pub(crate) fn save_section(title: &str, section: &str) -> Result<()> {
-    let path = sh::root().join("docs/benchmarks.md");
-    let old = fs::read_to_string(&path).unwrap_or_else(|_| HEAD.to_owned());
+/// The path and text of every page of results.
+pub(super) fn pages() -> Result<Vec<(PathBuf, String)>> {
+    let mut pages = Vec::new();
+    for entry in fs::read_dir(sh::root().join(PAGES)).context(PAGES)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|it| it == "md") {
+            let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+            pages.push((path, text));
+        }
+    }
+    Ok(pages)
+}
+
+/// The first page that has a section with this title.
+fn page_with(title: &str) -> Result<(PathBuf, String)> {
+    let heading = format!("\n## {title}\n");
+    let page = pages()?
+        .into_iter()
+        .find(|(_, text)| text.contains(&heading));
+    page.with_context(|| format!("add the heading `## {title}` to a page in {PAGES}"))
+}
+
+/// Puts a section, its heading included, on the page that has the section titled `beside`.
+pub(crate) fn save_section(title: &str, section: &str, beside: &str) -> Result<()> {
+    let (path, old) = page_with(beside)?;
     let new = replace_section(&old, title, section);
     fs::write(&path, new).with_context(|| path.display().to_string())?;
     println!("written: {}", path.display());
@@ -196,10 +218,8 @@ pub(crate) fn save_section(title: &str, section: &str) -> Result<()> {
 /// Set when a benchmark starts, on systems that report CPU steal.
 pub(super) static STEAL_AT_START: OnceLock<Stolen> = OnceLock::new();
 
-const HEAD: &str = "# Benchmarks\n\n\
-Kontiki beside what one would use instead, on the same machine, in one run. The tables are\n\
-written by `cargo xtask bench`. Only one system runs at a time, each on a fresh directory on\n\
-the same disk; rounds are interleaved and the figures are medians.\n\n";
+/// The directory of the result pages.
+const PAGES: &str = "docs/benchmarks";
 
 /// Puts a section in the place of the one with the same title, or at the end.
 fn replace_section(document: &str, title: &str, section: &str) -> String {
@@ -361,5 +381,17 @@ mod tests {
         assert_eq!(median(vec![3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median(vec![4.0, 1.0, 2.0, 3.0]), Some(2.5));
         assert_eq!(median(Vec::new()), None);
+    }
+
+    #[test]
+    fn every_section_is_saved_to_its_own_page() {
+        for (path, text) in pages().unwrap() {
+            for title in text.lines().filter_map(|line| line.strip_prefix("## ")) {
+                assert_eq!(page_with(title).unwrap().0, path, "{title}");
+            }
+        }
+        assert!(page_with("MapReduce").unwrap().0.ends_with("compute.md"));
+        let error = page_with("Map").unwrap_err().to_string();
+        assert!(error.contains("add the heading `## Map`"), "{error}");
     }
 }

@@ -165,7 +165,7 @@ fn method(seconds: u64) -> String {
          machine, which can limit the read-heavy peaks. As in YCSB, a read-modify-write is a read and then an\n\
          update, timed as one operation but not atomic.\n\
          \n\
-         ![p99 latency against throughput for each workload](images/ycsb.svg)",
+         ![p99 latency against throughput for each workload](../images/ycsb.svg)",
         records = number(Some(RECORDS as f64)),
         valkey = Valkey.version(),
         etcd = Etcd3.version(),

@@ -59,7 +59,8 @@ pub(super) fn table(args: &BenchArgs, everywhere: &Measured, log: &Measured) -> 
             cells.join(" | ")
         )?;
     }
-    method.push_str("\n![Reads at followers, and the cost to writes](images/geo-everywhere.svg)");
+    method
+        .push_str("\n![Reads at followers, and the cost to writes](../images/geo-everywhere.svg)");
     Ok(Table {
         name: "geo-readers",
         title: "Reads at every node",

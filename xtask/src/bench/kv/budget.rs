@@ -61,7 +61,7 @@ pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
              the time that the client and the three nodes spend while the client runs. With a ratio above 1,\n\
              the target would be missed even if no core were ever idle. The last four columns show\n\
              Kontiki / Valkey, or Kontiki / etcd for gRPC, in microseconds per operation unless noted.\n\
-             [Database performance](internals/performance.md) explains them."
+             [Database performance](../internals/performance.md) explains them."
         ),
         rows: rows.filter(|row| row.kontiki.is_some()).collect(),
         command: args.command(&[Rows::Resp, Rows::Puts]),

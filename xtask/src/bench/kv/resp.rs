@@ -205,7 +205,7 @@ pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
              `valkey-benchmark` runs for {seconds} s with {CLIENTS} connections to one node, on 1 M keys with\n\
              {VALUE_BYTES} B values. With *three groups*, that node leads one of them, and nearly every `MSET`\n\
              is a cross-shard transaction. `GET` at a follower and with three groups runs under the lease\n\
-             policy [`everywhere`](database/leases.md#reads-at-every-node); all other rows use the\n\
+             policy [`everywhere`](../database/leases.md#reads-at-every-node); all other rows use the\n\
              default policy. *Alternating*: one connection pipelines 1,000 pairs at a time. TLS is\n\
              {cipher} for both.\n\
              \n\

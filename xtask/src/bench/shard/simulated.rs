@@ -41,7 +41,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<Table> {
             per second. This shows how the protocol scales, not hardware performance. A\n\
             real cluster has at most 16 nodes.\n\
             \n\
-            ![Throughput and rebalancing time by nodes](images/groups.svg)"
+            ![Throughput and rebalancing time by nodes](../images/groups.svg)"
             .to_owned(),
         rows: vec![
             row("writes", |it| it.writes, "1/s"),

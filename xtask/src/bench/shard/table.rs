@@ -124,7 +124,7 @@ pub(super) fn table(args: &BenchArgs, rounds: &[Round]) -> Table {
          \n\
          A cluster of {valkey} migrates the same slots once to an empty node, with `CLUSTER\n\
          MIGRATESLOTS`. It runs with `--appendfsync always`, but stores one copy of each key\n\
-         where Kontiki stores three. [The database](#the-database) has the throughput of three groups.",
+         where Kontiki stores three. [The database](database.md#the-database) has the throughput of three groups.",
         seconds = args.seconds_or(SECONDS),
         bytes = KEY_BYTES + VALUE_BYTES,
         valkey = System::Valkey.version(),
