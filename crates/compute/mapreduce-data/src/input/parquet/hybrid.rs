@@ -73,7 +73,10 @@ impl Hybrid {
         // A header takes at most five bytes.
         let end = self.bytes.len().min(self.next + 5);
         let input = self.bytes.get(self.next..end).ok_or_else(truncated)?;
-        let (header, rest) = stdx::leb128::split(input).map_err(|_| truncated())?;
+        let (header, rest) = stdx::leb128::split(input).map_err(|_| match input.len() {
+            5 => damaged("a run header has more than five bytes"),
+            _ => truncated(),
+        })?;
         let header = usize::try_from(header).map_err(|_| truncated())?;
         self.next = end - rest.len();
         self.bit = self.next * 8;
@@ -147,6 +150,15 @@ mod tests {
             }
             assert_eq!(found, values, "{width}");
             assert!(hybrid.read(1, &mut found).is_err());
+        }
+    }
+
+    #[test]
+    fn an_overlong_run_header_is_not_reported_as_truncation() {
+        for (length, cause) in [(4, "ends too early"), (5, "five bytes"), (20, "five bytes")] {
+            let mut hybrid = Hybrid::new(vec![0x80; length].into(), 1).unwrap();
+            let error = hybrid.read(1, &mut Vec::new()).unwrap_err().to_string();
+            assert!(error.contains(cause), "{length}: {error}");
         }
     }
 }
