@@ -154,4 +154,13 @@ mod tests {
         assert!(report.p50_ms > 10.0, "{report:?}");
         Pace::new(1.0, Some(0.0)).unwrap_err();
     }
+
+    #[tokio::test]
+    async fn a_request_that_is_due_beyond_the_range_of_the_clock_ends_the_run() {
+        // The first interval overflows a `Duration`, the second only an `Instant`.
+        for rate in [1e-300, 1e-19] {
+            let pace = Pace::new(1.5e19, Some(rate)).unwrap();
+            assert_eq!(run(vec![Late], &pace).await.unwrap().count, 1);
+        }
+    }
 }
