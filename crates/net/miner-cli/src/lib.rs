@@ -24,11 +24,14 @@ use kv::store::{Location, Store};
 use listen::Reach;
 use lsp::{KEY_BYTES, SecretKey};
 use miner::client::{AskError, Job, Outcome};
-use miner::worker::News;
+use miner::worker::{News, WorkerError};
 use miner_kernels::{Kernel, Problem};
 use tracing::Level;
 
 use self::monitoring::WorkerPages;
+
+const UNREACHABLE_HINT: &str =
+    "is `kontiki miner server` running there, and does the firewall allow UDP?";
 
 /// The reconnect timeout of `miner block` if its job has a key.
 const RECONNECT: Duration = Duration::from_mins(1);
@@ -351,11 +354,14 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
     let _serving = http.serve(Arc::<WorkerPages>::clone(&pages));
     let reconnect = reconnect_for(seconds)?;
     let worked = miner::worker::stay_until(&config, reconnect, on_news, signals.asked()).await;
-    worked.with_context(|| {
-        Hint::new(
-            format!("no work from {name}"),
-            "is `kontiki miner server` running there, and does the firewall allow UDP?",
-        )
+    worked.map_err(|error| {
+        let message = format!("no work from {name}");
+        match error {
+            WorkerError::Lost | WorkerError::Connect(lsp::ConnectError::NoAnswer { .. }) => {
+                anyhow::Error::from(error).context(Hint::new(message, UNREACHABLE_HINT))
+            }
+            _ => anyhow::Error::from(error).context(message),
+        }
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -412,7 +418,7 @@ async fn ask(job: &Job, server: &str) -> Result<JobEnd> {
         Err(error @ AskError::Connect(lsp::ConnectError::NoAnswer { .. })) => {
             let hint = Hint::new(
                 format!("cannot reach a server at {server}"),
-                "is `kontiki miner server` running there, and does the firewall allow UDP?",
+                UNREACHABLE_HINT,
             );
             error::print(&anyhow::Error::from(error).context(hint));
             Ok(JobEnd::Unreachable)

@@ -180,6 +180,20 @@ fn mtest_a_worker_that_lost_its_server_exits() {
         text.contains("because: the server is unreachable\n"),
         "{text}"
     );
+    assert!(text.contains("firewall"), "{text}");
+}
+
+#[test]
+fn a_worker_with_an_invalid_option_does_not_blame_the_network() {
+    let (_server, address) = Process::server("127.0.0.1:0", None);
+    let output = Command::new(env!("CARGO_BIN_EXE_kontiki"))
+        .args(["miner", "worker", &address, "--epoch-ms", "0"])
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{text}");
+    assert!(text.contains("must be between 1 ms and 1 h"), "{text}");
+    assert!(!text.contains("firewall"), "{text}");
 }
 
 #[test]
