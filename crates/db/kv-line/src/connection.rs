@@ -205,9 +205,9 @@ impl Connection {
                     self.fail(self.count, why).await;
                 }
             }
-            Err(nonsense) => {
-                self.wait(What::ParseError(nonsense));
-                return nonsense != ParseError::Http;
+            Err(error) => {
+                self.wait(What::ParseError(error));
+                return error != ParseError::Http;
             }
         }
         true
@@ -347,7 +347,7 @@ impl Connection {
         };
         for Pending { line, what } in pending {
             let done = match (what, failure) {
-                (What::ParseError(nonsense), _) => Err(nonsense.into()),
+                (What::ParseError(error), _) => Err(error.into()),
                 (What::Refused(why), _) => Err(why),
                 (What::Write, Some(error)) => Err(error.into()),
                 (What::Write, None) => written(replies.next()),

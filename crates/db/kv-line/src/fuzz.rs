@@ -42,8 +42,8 @@ fn cut(input: &[u8], piece: usize) -> (Vec<Line>, bool) {
 fn check(line: &[u8], stored: &[u8]) {
     let request = match parse(line) {
         Ok(request) => request,
-        Err(nonsense) => {
-            let text = nonsense.to_string();
+        Err(error) => {
+            let text = error.to_string();
             assert!(!text.contains([':', '\n']), "{text} looks like a value");
             return;
         }

@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_named() {
-        for (line, nonsense) in [
+        for (line, error) in [
             ("", ParseError::Empty),
             (":", ParseError::Unknown),
             ("Put", ParseError::Put),
@@ -149,8 +149,8 @@ mod tests {
             ("Host: 127.0.0.1", ParseError::Http),
             ("POST /Put:k:v HTTP/1.1", ParseError::Http),
         ] {
-            assert_eq!(parse(line.as_bytes()), Err(nonsense), "{line:?}");
-            assert!(!nonsense.to_string().contains(':'), "{nonsense}");
+            assert_eq!(parse(line.as_bytes()), Err(error), "{line:?}");
+            assert!(!error.to_string().contains(':'), "{error}");
         }
         let long = "x".repeat(KEY_BYTES_MAX);
         assert!(parse(format!("Get:{long}").as_bytes()).is_ok());

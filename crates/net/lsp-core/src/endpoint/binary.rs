@@ -30,7 +30,7 @@ pub(super) struct Binary {
     serves: bool,
     secret: SecretKey,
     reset_key: [u8; KEY_BYTES],
-    oven: CookieIssuer,
+    cookies: CookieIssuer,
     random: Random,
     /// Connections by local path id.
     paths: BTreeMap<PathId, Handle>,
@@ -54,7 +54,7 @@ impl Binary {
             serves,
             reset_key: crypto::derive(secret.as_bytes(), b"LSP2 reset"),
             secret,
-            oven: CookieIssuer::new(random.key()),
+            cookies: CookieIssuer::new(random.key()),
             random,
             paths: BTreeMap::new(),
             offers: BTreeMap::new(),
@@ -136,8 +136,8 @@ impl Endpoint {
             self.stats.unrouted += 1;
             return;
         }
-        let oven = &self.binary.oven;
-        if self.demands_proof() && !oven.accepts(now, offer.cookie, from, offer.client) {
+        let cookies = &self.binary.cookies;
+        if self.demands_proof() && !cookies.accepts(now, offer.cookie, from, offer.client) {
             self.retry(now, from, offer.client);
             return;
         }
@@ -193,7 +193,7 @@ impl Endpoint {
     fn retry(&mut self, now: Instant, to: SocketAddr, client: PathId) {
         let mut nonce = [0; 12];
         self.binary.random.fill(&mut nonce);
-        let cookie = self.binary.oven.bake(now, nonce, to, client);
+        let cookie = self.binary.cookies.issue(now, nonce, to, client);
         let mut bytes = Vec::with_capacity(64);
         packet::put_retry(&mut bytes, client, &cookie);
         self.binary.answer(to, bytes);

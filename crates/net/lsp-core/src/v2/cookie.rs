@@ -29,7 +29,7 @@ impl CookieIssuer {
 
     /// A cookie for a client; `nonce` is random.
     // spec: LSP2-3.7
-    pub(crate) fn bake(
+    pub(crate) fn issue(
         &self,
         now: Instant,
         nonce: [u8; NONCE_BYTES],
@@ -81,7 +81,7 @@ impl CookieIssuer {
 
 impl core::fmt::Debug for CookieIssuer {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str("Oven")
+        f.write_str("CookieIssuer")
     }
 }
 
@@ -103,21 +103,25 @@ mod tests {
     // spec: LSP2-3.7
     #[test]
     fn a_cookie_is_good_for_its_client_for_a_while() {
-        let oven = CookieIssuer::new([1; 32]);
+        let cookies = CookieIssuer::new([1; 32]);
         let now = Instant::EPOCH.after(Duration::from_secs(100));
         let address: SocketAddr = "10.0.0.1:4000".parse().unwrap();
-        let cookie = oven.bake(now, [7; 12], address, 5);
-        assert!(oven.accepts(now, &cookie, address, 5));
-        assert!(oven.accepts(now.after(AGE_MAX), &cookie, address, 5));
+        let cookie = cookies.issue(now, [7; 12], address, 5);
+        assert!(cookies.accepts(now, &cookie, address, 5));
+        assert!(cookies.accepts(now.after(AGE_MAX), &cookie, address, 5));
         let late = now.after(AGE_MAX + Duration::from_nanos(1));
-        assert!(!oven.accepts(late, &cookie, address, 5));
-        assert!(!oven.accepts(now, &cookie, address, 6));
-        assert!(!oven.accepts(now, &cookie, "10.0.0.1:4001".parse().unwrap(), 5));
-        assert!(!oven.accepts(now, &cookie, "10.0.0.2:4000".parse().unwrap(), 5));
+        assert!(!cookies.accepts(late, &cookie, address, 5));
+        assert!(!cookies.accepts(now, &cookie, address, 6));
+        assert!(!cookies.accepts(now, &cookie, "10.0.0.1:4001".parse().unwrap(), 5));
+        assert!(!cookies.accepts(now, &cookie, "10.0.0.2:4000".parse().unwrap(), 5));
         assert!(!CookieIssuer::new([2; 32]).accepts(now, &cookie, address, 5));
-        assert_eq!(format!("{oven:?}"), "Oven", "its key isn't printed");
+        assert_eq!(
+            format!("{cookies:?}"),
+            "CookieIssuer",
+            "its key isn't printed"
+        );
         for length in 0..cookie.len() {
-            assert!(!oven.accepts(now, &cookie[..length], address, 5));
+            assert!(!cookies.accepts(now, &cookie[..length], address, 5));
         }
     }
 }
